@@ -83,7 +83,7 @@ pub(crate) fn run() {
         for is_ours in [seed % 2 == 1, seed % 2 == 0] {
             eprintln!("turn {} of {turns}: {}", seed + 1, if is_ours { "quorate" } else { &etcd_name });
             match is_ours {
-                true => ours.push(runtime().block_on(turn::<crate::Cluster>(settings, seed))),
+                true => ours.push(runtime().block_on(turn::<crate::KvProcesses>(settings, seed))),
                 false => peer.push(runtime().block_on(turn::<etcd::Members>(settings, seed))),
             }
         }

@@ -9,13 +9,13 @@ use tokio::runtime::Runtime;
 use tokio::time::sleep;
 
 use crate::load::{self, CLIENTS, Client, Operation, fill, throughput};
-use crate::ours::{Cluster, Scrub};
+use crate::ours::{KvProcesses, Scrub};
 
 pub(crate) fn run(runtime: &Runtime) {
     if !std::env::args().any(|argument| argument.contains("integrity")) || !selected("kv/integrity") {
         return;
     }
-    let cluster = Cluster::start();
+    let cluster = KvProcesses::start();
     let clients = runtime.block_on(async { vec![cluster.connect(); CLIENTS] });
     runtime.block_on(fill(&clients));
     for (name, operation) in [("put", Operation::Put), ("get", Operation::Get)] {
@@ -29,7 +29,7 @@ pub(crate) fn run(runtime: &Runtime) {
 }
 
 /// The percentage of the members' samples that are in the store's hash functions.
-fn hash_share(cluster: &Cluster, load: impl FnOnce() -> f64) -> f64 {
+fn hash_share(cluster: &KvProcesses, load: impl FnOnce() -> f64) -> f64 {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let perf = |arguments: &str| {
         let mut command = Command::new("perf");
@@ -51,7 +51,7 @@ fn hash_share(cluster: &Cluster, load: impl FnOnce() -> f64) -> f64 {
 }
 
 /// The percentage of a core that an idle member uses just after a start, when a pass begins.
-async fn idle_share(cluster: &mut Cluster, scrub: Scrub) -> f64 {
+async fn idle_share(cluster: &mut KvProcesses, scrub: Scrub) -> f64 {
     cluster.restart(scrub);
     Client::get(&mut cluster.connect(), b"key").await;
     sleep(WINDOW).await;

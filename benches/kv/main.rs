@@ -36,7 +36,7 @@ use tokio::runtime::{Builder, Runtime};
 use self::etcd::Etcd;
 use self::hiqlite::Hiqlite;
 use self::load::{CLIENTS, Client, Operation, delivery, fill, throughput};
-use self::ours::{Cluster, Storage};
+use self::ours::{KvProcesses, Storage};
 
 #[cfg(feature = "mimalloc")]
 #[global_allocator]
@@ -63,7 +63,7 @@ fn compare(runtime: &Runtime) {
         return;
     }
     let (etcd_name, hiqlite) = (&Etcd::name(), Hiqlite::start());
-    let (cluster, etcd) = runtime.block_on(async { (Cluster::start(), Etcd::start().await) });
+    let (cluster, etcd) = runtime.block_on(async { (KvProcesses::start(), Etcd::start().await) });
     let (ours, peers) =
         runtime.block_on(async { (vec![cluster.connect(); CLIENTS], etcd.clients(CLIENTS).await) });
     let batching = runtime.block_on(batching(&cluster));
@@ -105,7 +105,7 @@ fn compare(runtime: &Runtime) {
 fn compare_in_memory(runtime: &Runtime) {
     let name = "kv/put_in_memory/clients=64/batching";
     if selected(name) {
-        let (cluster, etcd) = (Cluster::start_on(Storage::Memory), runtime.block_on(Etcd::start()));
+        let (cluster, etcd) = (KvProcesses::start_on(Storage::Memory), runtime.block_on(Etcd::start()));
         let (ours, peers) =
             runtime.block_on(async { (batching(&cluster).await, etcd.clients(CLIENTS).await) });
         beside_etcd(runtime, &ours, &peers, &[(name, Operation::Put)]);
@@ -115,14 +115,14 @@ fn compare_in_memory(runtime: &Runtime) {
 fn compare_connections(runtime: &Runtime) {
     let rows = [("kv/connections=64/put", Operation::Put), ("kv/connections=64/get", Operation::Get)];
     if rows.iter().any(|(name, _)| selected(name)) {
-        let (cluster, etcd) = (Cluster::start(), runtime.block_on(Etcd::start()));
+        let (cluster, etcd) = (KvProcesses::start(), runtime.block_on(Etcd::start()));
         let ours = runtime.block_on(async { Vec::from_iter((0..CLIENTS).map(|_| cluster.connect())) });
         let peers = runtime.block_on(join_all((0..CLIENTS).map(|_| etcd.clients(1)))).concat();
         beside_etcd(runtime, &ours, &peers, &rows);
     }
 }
 
-async fn batching(cluster: &Cluster) -> Vec<Kv> {
+async fn batching(cluster: &KvProcesses) -> Vec<Kv> {
     vec![cluster.connect().with_batching().await.expect("a new cluster takes batches"); CLIENTS]
 }
 

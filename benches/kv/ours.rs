@@ -13,7 +13,7 @@ use tempfile::TempDir;
 
 use crate::load::Client;
 
-pub(crate) struct Cluster {
+pub(crate) struct KvProcesses {
     seed: String,
     storage: Storage,
     members: Vec<Process>,
@@ -35,7 +35,7 @@ pub(crate) enum Scrub {
     Off,
 }
 
-impl Cluster {
+impl KvProcesses {
     pub(crate) fn start() -> Self {
         Self::start_on(Storage::Redb)
     }

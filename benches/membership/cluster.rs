@@ -52,7 +52,7 @@ enum Event<N: Node> {
     Message(usize, N::Header, Bytes),
 }
 
-pub(crate) struct Cluster<N: Node> {
+pub(crate) struct SimulatedNetwork<N: Node> {
     pub(crate) now: Time,
     pub(crate) removals: Vec<Removal>,
     pub(crate) bytes_sent: u64,
@@ -64,7 +64,7 @@ pub(crate) struct Cluster<N: Node> {
     rng: Rng,
 }
 
-impl<N: Node> Cluster<N> {
+impl<N: Node> SimulatedNetwork<N> {
     /// Starts the nodes within one second.
     pub(crate) fn start(nodes: Vec<N>, rng: Rng) -> Self {
         let size = nodes.len();

@@ -11,7 +11,7 @@ use std::time::Duration;
 use quorate_benches::{measure, median, selected, setting, versus};
 use quorate_core::{Rng, Time};
 
-use self::cluster::{Cluster, Node, Slowness};
+use self::cluster::{Node, SimulatedNetwork, Slowness};
 use self::nodes::{Ours, Peer};
 
 fn main() {
@@ -43,7 +43,7 @@ fn main() {
 /// Returns how long it takes, in whole seconds, until nodes that start together with one seed all know each other.
 fn join(size: usize) -> f64 {
     let mut rng = Rng::from_seed(0);
-    let mut cluster = Cluster::start(Ours::strangers(size, &mut rng), rng);
+    let mut cluster = SimulatedNetwork::start(Ours::strangers(size, &mut rng), rng);
     while !cluster.is_complete() {
         assert!(cluster.now < Time::ZERO + MINUTE, "the cluster has not converged");
         cluster.run(Duration::from_secs(1));
@@ -68,7 +68,7 @@ fn compare<const N: usize>(
 }
 
 fn healthy<N: Node>(size: usize, seed: u64) -> [f64; 3] {
-    let mut cluster = Cluster::<N>::idle(size, seed);
+    let mut cluster = SimulatedNetwork::<N>::idle(size, seed);
     cluster.run(MINUTE);
     let traffic = cluster.bytes_sent as f64 / size as f64 / MINUTE.as_secs_f64();
     let [first, all] = detection(&mut cluster, size, |_| true);
@@ -79,7 +79,7 @@ fn healthy<N: Node>(size: usize, seed: u64) -> [f64; 3] {
 /// was never slow.
 fn with_slow_nodes<N: Node>(slowness: Slowness, seed: u64) -> [f64; 6] {
     let (size, is_healthy) = (1000, |node: usize| node % 20 != 19);
-    let mut cluster = Cluster::<N>::idle(size, seed);
+    let mut cluster = SimulatedNetwork::<N>::idle(size, seed);
     (0..size).filter(|node| !is_healthy(*node)).for_each(|node| cluster.slow_down(node, slowness, seed));
     let start = cluster.now;
     cluster.run(Duration::from_secs(50));
@@ -102,7 +102,11 @@ fn with_slow_nodes<N: Node>(slowness: Slowness, seed: u64) -> [f64; 6] {
 
 /// Crashes five healthy nodes, two seconds apart. Returns the median time until the first healthy node has removed
 /// one, and until all have.
-fn detection<N: Node>(cluster: &mut Cluster<N>, size: usize, is_healthy: impl Fn(usize) -> bool) -> [f64; 2] {
+fn detection<N: Node>(
+    cluster: &mut SimulatedNetwork<N>,
+    size: usize,
+    is_healthy: impl Fn(usize) -> bool,
+) -> [f64; 2] {
     let victims = [10, 25, 40, 55, 70];
     let crashes = victims.map(|victim| {
         let at = cluster.now;

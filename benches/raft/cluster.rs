@@ -13,13 +13,13 @@ use crate::durable::Client;
 
 pub(crate) const ROLE: &str = "cluster";
 
-pub(crate) struct Cluster {
+pub(crate) struct ExampleCluster {
     leader: SocketAddr,
     nodes: [Process; 3],
     _directory: TempDir,
 }
 
-impl Cluster {
+impl ExampleCluster {
     pub(crate) async fn start() -> Self {
         let directory = TempDir::new().expect("a temporary directory");
         let addresses = process::free_addresses::<6>();

@@ -20,7 +20,7 @@ use tokio::runtime::Builder;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::cluster::Cluster;
+use crate::cluster::ExampleCluster;
 use crate::etcd::{Connection, Etcd};
 use crate::plot;
 
@@ -54,7 +54,7 @@ pub(crate) fn compare() {
     }
     let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");
     let peer_name = &Etcd::name();
-    let (cluster, etcd) = runtime.block_on(async { tokio::join!(Cluster::start(), Etcd::start()) });
+    let (cluster, etcd) = runtime.block_on(async { tokio::join!(ExampleCluster::start(), Etcd::start()) });
     runtime.block_on(async {
         warm_up(cluster.clients(4).await).await;
         warm_up(etcd.clients(4).await).await;

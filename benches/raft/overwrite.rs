@@ -11,7 +11,7 @@ use quorate_benches::{measure, selected, setting};
 use tokio::runtime::Builder;
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::{Cluster, Connection};
+use crate::cluster::{Connection, ExampleCluster};
 
 const NAME: &str = "raft/overwrite";
 
@@ -23,7 +23,7 @@ pub(crate) fn run() {
 
 async fn overwrite() {
     let values = setting("STATE_MB", 400) * 1_000_000 / VALUE_BYTES;
-    let cluster = Cluster::start().await;
+    let cluster = ExampleCluster::start().await;
     let (mut writers, mut small) = (cluster.clients(4).await, cluster.clients(1).await);
     let first_term = cluster.term().await;
     write_all(&mut writers, values, 0).await;

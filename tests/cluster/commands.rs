@@ -5,7 +5,7 @@ use redis::{AsyncConnectionConfig, Client, cmd, pipe};
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use super::{Cluster, PATIENCE, ask, ports};
+use super::{ClusterProcess, PATIENCE, ask, ports};
 
 async fn connect(port: u16) -> MultiplexedConnection {
     let config = AsyncConnectionConfig::new().set_response_timeout(Some(PATIENCE));
@@ -19,7 +19,7 @@ async fn until(port: u16, request: &str, reply: &str) {
     timeout(PATIENCE, repeat).await.unwrap_or_else(|_| panic!("{request} never gives {reply}"));
 }
 
-async fn stop(cluster: Cluster) {
+async fn stop(cluster: ClusterProcess) {
     cluster.signal("TERM").await;
     let (code, lines, errors) = cluster.end().await;
     assert_eq!((code, &errors[..]), (Some(0), ""), "{lines:#?}");
@@ -28,7 +28,7 @@ async fn stop(cluster: Cluster) {
 #[tokio::test]
 async fn concurrent_transactions_are_atomic() {
     let dir = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::start(&[], dir.path());
+    let mut cluster = ClusterProcess::start(&[], dir.path());
     let ports = ports(&cluster.until("redis-cli -p ").await);
     let transfer = |port| async move {
         let mut connection = connect(port).await;
@@ -50,7 +50,7 @@ async fn concurrent_transactions_are_atomic() {
 #[tokio::test]
 async fn keys_expire_on_all_nodes_are_freed_and_keep_their_deadline_across_a_restart() {
     let dir = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::start(&[], dir.path());
+    let mut cluster = ClusterProcess::start(&[], dir.path());
     let ports = ports(&cluster.until("redis-cli -p ").await);
     assert_eq!(ask(ports[0], "SET long value EX 1000").await, "+OK");
     let deadline = ask(ports[1], "PEXPIRETIME long").await;
@@ -72,7 +72,7 @@ async fn keys_expire_on_all_nodes_are_freed_and_keep_their_deadline_across_a_res
     timeout(PATIENCE, freed).await.expect("the key is freed");
     stop(cluster).await;
 
-    let mut cluster = Cluster::start(&[], dir.path());
+    let mut cluster = ClusterProcess::start(&[], dir.path());
     let ports = super::ports(&cluster.until("redis-cli -p ").await);
     assert_eq!(ask(ports[2], "PEXPIRETIME long").await, deadline);
     assert_eq!(ask(ports[2], "DBSIZE").await, ":1");
@@ -82,7 +82,7 @@ async fn keys_expire_on_all_nodes_are_freed_and_keep_their_deadline_across_a_res
 #[tokio::test]
 async fn the_quorum_store_refuses_transactions_and_expiry_without_effect() {
     let dir = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::start(&["--store", "quorum"], dir.path());
+    let mut cluster = ClusterProcess::start(&["--store", "quorum"], dir.path());
     let port = ports(&cluster.until("redis-cli -p ").await)[0];
     let refused = pipe().atomic().set("a", 1).incr("strong:b", 1).exec_async(&mut connect(port).await).await;
     let refused = refused.unwrap_err().to_string();
@@ -115,7 +115,7 @@ except redis.ResponseError as error:
     #[ignore = "needs python3-redis"]
     async fn the_default_pipeline_of_redis_py_works() {
         let dir = tempfile::tempdir().unwrap();
-        let mut cluster = Cluster::start(&[], dir.path());
+        let mut cluster = ClusterProcess::start(&[], dir.path());
         let port = ports(&cluster.until("redis-cli -p ").await)[0].to_string();
         let mut python = Command::new("/usr/bin/python3");
         let output = python.args(["-c", PROGRAM, &port]).kill_on_drop(true).output();

@@ -25,7 +25,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 /// Starts the cluster and reads its lines.
-struct Cluster {
+struct ClusterProcess {
     child: Child,
     lines: Lines<BufReader<ChildStdout>>,
     /// The standard error output so far.
@@ -34,7 +34,7 @@ struct Cluster {
     reading: JoinHandle<()>,
 }
 
-impl Cluster {
+impl ClusterProcess {
     fn start(args: &[&str], dir: &Path) -> Self {
         let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-cluster"));
         command.args(args).arg("--dir").arg(dir).kill_on_drop(true);
@@ -144,7 +144,7 @@ async fn ask(port: u16, request: &str) -> String {
 #[tokio::test]
 async fn a_tour_loses_and_duplicates_nothing() {
     let dir = tempfile::tempdir().unwrap();
-    let (code, lines, errors) = Cluster::start(&["--tour", "--short"], dir.path()).end().await;
+    let (code, lines, errors) = ClusterProcess::start(&["--tour", "--short"], dir.path()).end().await;
     let text = lines.join("\n");
     assert_eq!(code, Some(0), "{text}\n{errors}");
     assert!(lines.iter().any(|line| line == "lost 0 doubled 0"), "{text}");
@@ -158,7 +158,8 @@ async fn a_tour_loses_and_duplicates_nothing() {
 #[tokio::test]
 async fn killed_nodes_restart_with_all_acknowledged_writes() {
     let dir = tempfile::tempdir().unwrap();
-    let (code, lines, errors) = Cluster::start(&["--cycles", "3", "--seed", "7"], dir.path()).end().await;
+    let (code, lines, errors) =
+        ClusterProcess::start(&["--cycles", "3", "--seed", "7"], dir.path()).end().await;
     let text = lines.join("\n");
     assert_eq!(code, Some(0), "{text}\n{errors}");
     assert!(lines.iter().any(|line| line == "lost 0 doubled 0"), "{text}");
@@ -169,7 +170,7 @@ async fn killed_nodes_restart_with_all_acknowledged_writes() {
 #[tokio::test]
 async fn an_interrupt_ends_every_process() {
     let dir = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::start(&[], dir.path());
+    let mut cluster = ClusterProcess::start(&[], dir.path());
     let pids = pids(&cluster.until("redis-cli -p ").await);
     assert_eq!(pids.len(), 3);
     for pid in &pids {
@@ -186,7 +187,7 @@ async fn an_interrupt_ends_every_process() {
 #[tokio::test]
 async fn a_second_interrupt_kills_hung_nodes() {
     let dir = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::start(&[], dir.path());
+    let mut cluster = ClusterProcess::start(&[], dir.path());
     let lines = cluster.until("redis-cli -p ").await;
     let pids = pids(&lines);
     // A stopped process cannot handle the shutdown command.
@@ -209,7 +210,7 @@ async fn a_second_interrupt_kills_hung_nodes() {
 #[tokio::test]
 async fn a_dead_node_that_is_never_started_again_stays_dead() {
     let dir = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::start(&["--restart-after", "never"], dir.path());
+    let mut cluster = ClusterProcess::start(&["--restart-after", "never"], dir.path());
     let lines = cluster.until("redis-cli -p ").await;
     let (pids, victim) = (pids(&lines), leader(&lines));
     let start = format!("node={victim} ");
@@ -235,7 +236,7 @@ async fn a_dead_node_that_is_never_started_again_stays_dead() {
 #[tokio::test]
 async fn a_cluster_shuts_down_gracefully_and_keeps_its_data() {
     let dir = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::start(&[], dir.path());
+    let mut cluster = ClusterProcess::start(&[], dir.path());
     let ports = ports(&cluster.until("redis-cli -p ").await);
     assert_eq!(ports.len(), 3);
     assert_eq!(ask(ports[0], "SET key value").await, "+OK");
@@ -244,7 +245,7 @@ async fn a_cluster_shuts_down_gracefully_and_keeps_its_data() {
     let (code, lines, errors) = cluster.end().await;
     assert_eq!((code, &errors[..]), (Some(0), ""), "{lines:#?}");
 
-    let mut cluster = Cluster::start(&[], dir.path());
+    let mut cluster = ClusterProcess::start(&[], dir.path());
     let ports = self::ports(&cluster.until("redis-cli -p ").await);
     assert_eq!(ask(ports[2], "STRLEN key").await, ":5");
     // All nodes exit when their supervisor is killed.
@@ -256,7 +257,7 @@ async fn a_cluster_shuts_down_gracefully_and_keeps_its_data() {
 #[tokio::test]
 async fn a_leaderless_store_routes_keys_by_prefix_and_keeps_its_data() {
     let dir = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::start(&["--store", "quorum"], dir.path());
+    let mut cluster = ClusterProcess::start(&["--store", "quorum"], dir.path());
     let ports = ports(&cluster.until("redis-cli -p ").await);
     for (node, request, reply) in [
         (0, "SET key value", "+OK"),
@@ -281,7 +282,7 @@ async fn a_leaderless_store_routes_keys_by_prefix_and_keeps_its_data() {
     let (code, lines, errors) = cluster.end().await;
     assert_eq!((code, &errors[..]), (Some(0), ""), "{lines:#?}");
 
-    let mut cluster = Cluster::start(&[], dir.path());
+    let mut cluster = ClusterProcess::start(&[], dir.path());
     let ports = self::ports(&cluster.until("redis-cli -p ").await);
     assert_eq!(ask(ports[2], "INCR strong:count").await, ":3");
     cluster.signal("KILL").await;
@@ -294,7 +295,7 @@ async fn a_leaderless_store_routes_keys_by_prefix_and_keeps_its_data() {
 async fn a_request_that_needs_a_dead_node_is_refused_as_not_done() {
     let dir = tempfile::tempdir().unwrap();
     let options = ["--store", "quorum", "--level", "all", "--restart-after", "never"];
-    let mut cluster = Cluster::start(&options, dir.path());
+    let mut cluster = ClusterProcess::start(&options, dir.path());
     let lines = cluster.until("redis-cli -p ").await;
     assert_eq!(ask(ports(&lines)[0], "SET key value").await, "+OK");
     assert!(signal("KILL", pids(&lines)[2]).await);
@@ -312,7 +313,7 @@ async fn a_request_that_needs_a_dead_node_is_refused_as_not_done() {
 #[cfg_attr(debug_assertions, ignore = "slow")]
 async fn a_leaderless_tour_loses_and_duplicates_nothing() {
     let dir = tempfile::tempdir().unwrap();
-    let cluster = Cluster::start(&["--store", "quorum", "--tour", "--short"], dir.path());
+    let cluster = ClusterProcess::start(&["--store", "quorum", "--tour", "--short"], dir.path());
     let (code, lines, errors) = cluster.end().await;
     let text = lines.join("\n");
     assert_eq!(code, Some(0), "{text}\n{errors}");
@@ -323,7 +324,7 @@ async fn a_leaderless_tour_loses_and_duplicates_nothing() {
 #[cfg_attr(debug_assertions, ignore = "slow")]
 async fn a_soak_loses_nothing_and_converges() {
     let dir = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::start(&SOAK, dir.path());
+    let mut cluster = ClusterProcess::start(&SOAK, dir.path());
     cluster.until("healing").await;
     let (code, lines, errors) = cluster.end().await;
     let text = lines.join("\n");
@@ -338,7 +339,7 @@ async fn a_soak_loses_nothing_and_converges() {
 #[cfg_attr(debug_assertions, ignore = "slow")]
 async fn a_soak_finds_an_injected_loss() {
     let dir = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::start(&SOAK, dir.path());
+    let mut cluster = ClusterProcess::start(&SOAK, dir.path());
     let mut lines = cluster.until("seed=").await;
     let ports = ports(&lines);
     let run = lines.last().unwrap().split_once("run=").unwrap().1;

@@ -4,12 +4,12 @@ use quorate_raft::seed::{Action, Doubt, Reason};
 use quorate_raft::{Handle, Outcome};
 use tokio::time::{sleep, timeout};
 
-use super::cluster::Cluster;
+use super::cluster::SeededGroup;
 use super::{SECOND, until};
 
 #[tokio::test(start_paused = true)]
 async fn a_spare_takes_the_vote_of_a_dead_node_which_is_then_removed_and_can_return() {
-    let mut cluster = Cluster::formed().await;
+    let mut cluster = SeededGroup::formed().await;
     cluster.list(1..=4);
     cluster.start([4]).await;
     sleep(30 * SECOND).await;
@@ -31,7 +31,7 @@ async fn a_spare_takes_the_vote_of_a_dead_node_which_is_then_removed_and_can_ret
 
 #[tokio::test(start_paused = true)]
 async fn a_dead_voter_stays_until_another_process_can_replace_it() {
-    let mut cluster = Cluster::formed().await;
+    let mut cluster = SeededGroup::formed().await;
     cluster.wipe(3);
     sleep(600 * SECOND).await;
     cluster.expect(0, &[1, 2, 3], &[]).await;
@@ -44,7 +44,7 @@ async fn a_dead_voter_stays_until_another_process_can_replace_it() {
 
 #[tokio::test(start_paused = true)]
 async fn a_member_on_a_new_disk_gets_its_vote_back() {
-    let mut cluster = Cluster::formed().await;
+    let mut cluster = SeededGroup::formed().await;
     for node in 1..=3 {
         cluster.wipe(node);
         cluster.start([node]).await;
@@ -56,7 +56,7 @@ async fn a_member_on_a_new_disk_gets_its_vote_back() {
 
 #[tokio::test(start_paused = true)]
 async fn a_learner_that_keeps_failing_gets_no_vote() {
-    let mut cluster = Cluster::formed().await;
+    let mut cluster = SeededGroup::formed().await;
     cluster.crash(3);
     cluster.list(1..=4);
     for _ in 0..10 {
@@ -70,7 +70,7 @@ async fn a_learner_that_keeps_failing_gets_no_vote() {
 
 #[tokio::test(start_paused = true)]
 async fn voters_spread_over_zones_and_the_highest_priority_leads() {
-    let mut cluster = Cluster::listing(1..=3);
+    let mut cluster = SeededGroup::listing(1..=3);
     for (node, zone, priority) in [(1, "a", 0), (2, "a", 1), (3, "a", 0), (4, "b", 0), (5, "c", 9)] {
         cluster.list(1..=node.max(3));
         let seed = cluster.seed.clone().with_zone(zone).with_leader_priority(priority);
@@ -87,7 +87,7 @@ async fn voters_spread_over_zones_and_the_highest_priority_leads() {
 #[tokio::test(start_paused = true)]
 async fn a_learner_that_may_stop_gets_no_vote_while_a_stopped_voter_is_unnoticed() {
     for (quarters, follower) in (40..52).flat_map(|quarters| [(quarters, 0), (quarters, 1)]) {
-        let mut cluster = Cluster::formed().await;
+        let mut cluster = SeededGroup::formed().await;
         let leader = cluster.leader().unwrap();
         cluster.list(1..=4);
         cluster.start_at(4, "4", cluster.seed.clone().with_leader_priority(1)).await;
@@ -105,7 +105,7 @@ async fn a_learner_that_may_stop_gets_no_vote_while_a_stopped_voter_is_unnoticed
 async fn a_voter_that_has_just_recovered_keeps_its_vote_once_a_stop_check_counts_on_it() {
     let (_seeded, mut stops) = (simulation::enter(1), 0);
     for quarters in 40..64 {
-        let (mut cluster, stall) = (Cluster::formed().await, DiskStall::default());
+        let (mut cluster, stall) = (SeededGroup::formed().await, DiskStall::default());
         let leader = cluster.leader().unwrap();
         let [recovering, stopping] = [leader % 3 + 1, (leader + 1) % 3 + 1];
         cluster.crash(recovering);
@@ -133,7 +133,7 @@ async fn a_voter_that_has_just_recovered_keeps_its_vote_once_a_stop_check_counts
 
 #[tokio::test(start_paused = true)]
 async fn a_vote_moves_for_priority_only_a_while_after_a_node_was_told_that_it_may_stop() {
-    let mut cluster = Cluster::formed().await;
+    let mut cluster = SeededGroup::formed().await;
     cluster.list(1..=4);
     cluster.start_at(4, "4", cluster.seed.clone().with_leader_priority(1)).await;
     sleep(8 * SECOND).await;
@@ -145,7 +145,7 @@ async fn a_vote_moves_for_priority_only_a_while_after_a_node_was_told_that_it_ma
 
 #[tokio::test(start_paused = true)]
 async fn a_node_that_leaves_is_not_added_again() {
-    let mut cluster = Cluster::formed().await;
+    let mut cluster = SeededGroup::formed().await;
     cluster.list(1..=4);
     cluster.start([4]).await;
     cluster.expect(10, &[1, 2, 3], &[4]).await;
@@ -161,7 +161,7 @@ async fn a_node_that_leaves_is_not_added_again() {
 #[tokio::test(start_paused = true)]
 async fn it_is_safe_to_lose_the_next_node_as_soon_as_a_replacement_is_healthy() {
     for offset in [0, 10] {
-        let mut cluster = Cluster::formed().await;
+        let mut cluster = SeededGroup::formed().await;
         for node in 1..=3 {
             cluster.wipe(node);
             cluster.start_at(node + offset, &node.to_string(), cluster.seed.clone()).await;
@@ -178,7 +178,7 @@ async fn it_is_safe_to_lose_the_next_node_as_soon_as_a_replacement_is_healthy() 
 
 #[tokio::test(start_paused = true)]
 async fn a_voter_that_leaves_hands_its_vote_to_a_spare() {
-    let mut cluster = Cluster::formed().await;
+    let mut cluster = SeededGroup::formed().await;
     cluster.list(1..=6);
     for node in 1..=3 {
         cluster.start([node + 3]).await;
@@ -191,7 +191,7 @@ async fn a_voter_that_leaves_hands_its_vote_to_a_spare() {
 
 #[tokio::test(start_paused = true)]
 async fn a_refused_leave_has_no_later_effect() {
-    let mut cluster = Cluster::formed().await;
+    let mut cluster = SeededGroup::formed().await;
     cluster.crash(3);
     sleep(5 * SECOND).await;
     assert_eq!(cluster.nodes[&2].leave().await.unwrap_err().outcome(), Outcome::NotDone);

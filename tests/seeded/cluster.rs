@@ -13,7 +13,7 @@ use quorate_transport::MemoryNetwork;
 
 use super::{List, SECOND, SEED, network, until};
 
-pub(super) struct Cluster {
+pub(super) struct SeededGroup {
     pub(super) network: MemoryNetwork,
     pub(super) nodes: BTreeMap<u64, Node<List>>,
     pub(super) seed: Seed,
@@ -22,7 +22,7 @@ pub(super) struct Cluster {
     decisions: Arc<Mutex<Vec<Decision>>>,
 }
 
-impl Cluster {
+impl SeededGroup {
     /// The seed lists these nodes. None runs yet.
     pub(super) fn listing(nodes: impl IntoIterator<Item = u64>) -> Self {
         let seed = Seed::new(SEED, 3).with_autopilot(Autopilot::default().with_remove_after(60 * SECOND));

@@ -3,13 +3,13 @@ use quorate_raft::seed::Doubt;
 use quorate_raft::{Change, Event, Handle, Memory, Seed};
 use tokio::time::sleep;
 
-use super::cluster::Cluster;
+use super::cluster::SeededGroup;
 use super::{SECOND, SEED, until};
 
 #[tokio::test(start_paused = true)]
 async fn processes_form_one_cluster_in_any_order() {
     for order in [[1, 2, 3], [1, 3, 2], [2, 1, 3], [2, 3, 1], [3, 1, 2], [3, 2, 1]] {
-        let mut cluster = Cluster::listing(1..=3);
+        let mut cluster = SeededGroup::listing(1..=3);
         for node in order {
             assert_eq!(cluster.leader(), None);
             cluster.start([node]).await;
@@ -22,7 +22,7 @@ async fn processes_form_one_cluster_in_any_order() {
 
 #[tokio::test(start_paused = true)]
 async fn one_process_is_a_cluster_that_grows() {
-    let mut cluster = Cluster::listing([1]);
+    let mut cluster = SeededGroup::listing([1]);
     cluster.seed.size = 1;
     cluster.seed.autopilot = cluster.seed.autopilot.map(|autopilot| autopilot.with_voters(3));
     cluster.start([1]).await;
@@ -34,7 +34,7 @@ async fn one_process_is_a_cluster_that_grows() {
 
 #[tokio::test(start_paused = true)]
 async fn two_sides_that_are_each_large_enough_wait_and_then_form_one_cluster() {
-    let mut cluster = Cluster::listing(1..=6);
+    let mut cluster = SeededGroup::listing(1..=6);
     for (a, b) in (1..=3).flat_map(|a| (4..=6).map(move |b| (a, b))) {
         cluster.network.cut(a.into(), b.into());
     }
@@ -50,7 +50,7 @@ async fn two_sides_that_are_each_large_enough_wait_and_then_form_one_cluster() {
 
 #[tokio::test(start_paused = true)]
 async fn new_processes_form_no_cluster_beside_one_that_is_down() {
-    let mut cluster = Cluster::formed().await;
+    let mut cluster = SeededGroup::formed().await;
     (1..=3).for_each(|node| cluster.crash(node));
     cluster.list(1..=6);
     cluster.start(4..=6).await;
@@ -63,7 +63,7 @@ async fn new_processes_form_no_cluster_beside_one_that_is_down() {
 
 #[tokio::test(start_paused = true)]
 async fn a_majority_on_new_disks_forms_no_cluster_even_after_the_last_member_is_gone() {
-    let mut cluster = Cluster::formed().await;
+    let mut cluster = SeededGroup::formed().await;
     (1..=2).for_each(|node| cluster.wipe(node));
     // If node 3 still led, it would copy its log to the new disks.
     until(5, async || cluster.leader().is_none()).await;
@@ -82,7 +82,7 @@ async fn a_majority_on_new_disks_forms_no_cluster_even_after_the_last_member_is_
 #[tokio::test(start_paused = true)]
 async fn each_misconfiguration_is_named() {
     let doubt = async |listed: &[u64], change: fn(&mut Seed)| {
-        let (mut cluster, mut seed) = (Cluster::listing(listed.iter().copied()), Seed::new(SEED, 3));
+        let (mut cluster, mut seed) = (SeededGroup::listing(listed.iter().copied()), Seed::new(SEED, 3));
         change(&mut seed);
         cluster.start_at(1, "1", seed).await;
         cluster.start(listed.iter().copied().filter(|node| *node != 1)).await;
@@ -99,7 +99,7 @@ async fn each_misconfiguration_is_named() {
 
 #[tokio::test(start_paused = true)]
 async fn an_address_counts_until_its_removal_cannot_be_stale() {
-    let mut cluster = Cluster::listing(1..=4);
+    let mut cluster = SeededGroup::listing(1..=4);
     cluster.start(1..=3).await;
     sleep(5 * SECOND).await;
     cluster.list(1..=3);
@@ -110,7 +110,7 @@ async fn an_address_counts_until_its_removal_cannot_be_stale() {
 
 #[tokio::test(start_paused = true)]
 async fn all_members_can_restart_at_new_addresses() {
-    let mut cluster = Cluster::formed().await;
+    let mut cluster = SeededGroup::formed().await;
     (1..=3).for_each(|node| cluster.crash(node));
     cluster.network.set_seed(SEED, ["memory:2", "memory:3", "memory:4"]);
     for node in 1..=3 {
@@ -124,7 +124,7 @@ async fn all_members_can_restart_at_new_addresses() {
 
 #[tokio::test(start_paused = true)]
 async fn without_the_autopilot_a_new_process_waits_for_an_operator() {
-    let mut cluster = Cluster::listing(1..=3);
+    let mut cluster = SeededGroup::listing(1..=3);
     cluster.seed.autopilot = None;
     cluster.start(1..=3).await;
     cluster.expect(10, &[1, 2, 3], &[]).await;
@@ -141,7 +141,7 @@ async fn without_the_autopilot_a_new_process_waits_for_an_operator() {
 #[tokio::test(start_paused = true)]
 async fn a_restore_under_a_new_id_stops_the_old_nodes_that_return() {
     for returning in [&[2, 3][..], &[1, 2, 3]] {
-        let mut cluster = Cluster::formed().await;
+        let mut cluster = SeededGroup::formed().await;
         let (backup, disk) = (cluster.nodes[&1].backup().await.unwrap(), Memory::new(99));
         (1..=3).for_each(|node| cluster.crash(node));
         backup.restore(disk.clone(), 9).unwrap();
@@ -163,7 +163,7 @@ async fn a_restore_under_a_new_id_stops_the_old_nodes_that_return() {
 
 #[tokio::test(start_paused = true)]
 async fn two_working_clusters_behind_one_name_report_each_other() {
-    let mut cluster = Cluster::formed().await;
+    let mut cluster = SeededGroup::formed().await;
     cluster.network.set_seed("memory:other", ["memory:4"]);
     cluster.start_at(4, "4", Seed::new("memory:other", 1)).await;
     sleep(10 * SECOND).await;
@@ -182,7 +182,7 @@ async fn two_working_clusters_behind_one_name_report_each_other() {
 
 #[tokio::test(start_paused = true)]
 async fn a_majority_on_new_disks_gets_no_votes_from_the_last_leader() {
-    let mut cluster = Cluster::formed().await;
+    let mut cluster = SeededGroup::formed().await;
     let leader = cluster.leader().unwrap();
     let others = Vec::from_iter((1..=3).filter(|node| *node != leader));
     others.iter().for_each(|node| cluster.wipe(*node));

@@ -8,7 +8,7 @@ use tokio::time::sleep;
 use super::tally::Tally;
 use super::{Client, Cluster, DOWNTIME, POLL_INTERVAL, TTL, Versions};
 
-impl Cluster for crate::Cluster {
+impl Cluster for crate::KvProcesses {
     type Client = Kv;
 
     fn start() -> Self {

@@ -14,12 +14,12 @@ use crate::support::{TTL, expect, expect_no_change, ids, instance, until};
 const MINUTE: Duration = Duration::from_secs(60);
 
 /// Node `n` is at index `n - 1`. The first watches and is the seed.
-struct Cluster {
+struct GossipNodes {
     network: MemoryNetwork,
     nodes: Vec<(Membership, Gossip)>,
 }
 
-impl Cluster {
+impl GossipNodes {
     async fn start(size: u64) -> Self {
         let mut cluster = Self { network: MemoryNetwork::new(1.into()), nodes: Vec::new() };
         (1..=size).for_each(|id| cluster.add(id));
@@ -41,7 +41,7 @@ impl Cluster {
 }
 
 #[async_trait]
-impl Harness for Cluster {
+impl Harness for GossipNodes {
     async fn watcher(&mut self) -> Arc<dyn Provider> {
         Arc::new(self.nodes[0].1.clone())
     }
@@ -66,13 +66,13 @@ impl Harness for Cluster {
 
 #[tokio::test(start_paused = true)]
 async fn conforms() {
-    let skipped = conformance::run(&mut Cluster::start(4).await).await.unwrap();
+    let skipped = conformance::run(&mut GossipNodes::start(4).await).await.unwrap();
     assert_eq!(skipped, ["compacted_watch_resynchronises", "leader_change_expires_no_live_instance"]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_crashed_nodes_instances_leave_and_so_do_those_of_the_last_peer_to_leave() {
-    let cluster = Cluster::start(3).await;
+    let cluster = GossipNodes::start(3).await;
     let mut watch = cluster.discovery(1).watch("s").unwrap();
     let _b = cluster.discovery(2).register("s", instance("b"), TTL).await.unwrap();
     let _c = cluster.discovery(3).register("s", instance("c"), TTL).await.unwrap();
@@ -86,7 +86,7 @@ async fn a_crashed_nodes_instances_leave_and_so_do_those_of_the_last_peer_to_lea
 
 #[tokio::test(start_paused = true)]
 async fn an_isolated_node_keeps_its_list_and_then_drops_only_the_dead() {
-    let cluster = Cluster::start(6).await;
+    let cluster = GossipNodes::start(6).await;
     let (mut watch, mut registrations) = (cluster.discovery(1).watch("s").unwrap(), Vec::new());
     for id in 2..=6 {
         registrations
@@ -104,7 +104,7 @@ async fn an_isolated_node_keeps_its_list_and_then_drops_only_the_dead() {
 
 #[tokio::test(start_paused = true)]
 async fn a_node_that_was_declared_failed_is_listed_again() {
-    let cluster = Cluster::start(3).await;
+    let cluster = GossipNodes::start(3).await;
     let mut watch = cluster.discovery(1).watch("s").unwrap();
     let _c = cluster.discovery(3).register("s", instance("c"), TTL).await.unwrap();
     expect(&mut watch, &["c"]).await;
@@ -116,7 +116,7 @@ async fn a_node_that_was_declared_failed_is_listed_again() {
 
 #[tokio::test(start_paused = true)]
 async fn an_instance_can_move_to_another_node() {
-    let cluster = Cluster::start(5).await;
+    let cluster = GossipNodes::start(5).await;
     let (mut watch, mut registrations) = (cluster.discovery(1).watch("s").unwrap(), Vec::new());
     for id in 2..=5 {
         let moved = Instance::new("same", format!("host-{id}:80"));
@@ -133,7 +133,7 @@ async fn an_instance_can_move_to_another_node() {
 
 #[tokio::test(start_paused = true)]
 async fn a_node_that_has_not_joined_lists_nothing() {
-    let mut cluster = Cluster::start(0).await;
+    let mut cluster = GossipNodes::start(0).await;
     cluster.add(2);
     let mut watch = cluster.discovery(1).watch("s").unwrap();
     expect_no_change(&mut watch, TTL * 2).await;
@@ -144,7 +144,7 @@ async fn a_node_that_has_not_joined_lists_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn oversized_instances_and_foreign_metadata_affect_no_others() {
-    let cluster = Cluster::start(3).await;
+    let cluster = GossipNodes::start(3).await;
     cluster.nodes[2].0.set_metadata(&b"\x01\xff\xff\xff\xffzone=a"[..]).unwrap();
     let (mut watch, discovery) = (cluster.discovery(1).watch("s").unwrap(), cluster.discovery(2));
     let _small = discovery.register("s", instance("a"), TTL).await.unwrap();
@@ -156,7 +156,7 @@ async fn oversized_instances_and_foreign_metadata_affect_no_others() {
 
 #[tokio::test(start_paused = true)]
 async fn a_node_that_registers_while_it_joins_replaces_older_registrations() {
-    let mut cluster = Cluster::start(2).await;
+    let mut cluster = GossipNodes::start(2).await;
     let mut watch = cluster.discovery(1).watch("s").unwrap();
     let mut registrations = vec![cluster.discovery(2).register("s", instance("a"), TTL).await.unwrap()];
     expect(&mut watch, &["a"]).await;
@@ -172,7 +172,7 @@ async fn a_node_that_registers_while_it_joins_replaces_older_registrations() {
 
 #[tokio::test(start_paused = true)]
 async fn a_nodes_own_metadata_and_its_instances_keep_each_other() {
-    let cluster = Cluster::start(3).await;
+    let cluster = GossipNodes::start(3).await;
     let seen = || cluster.nodes[0].0.members().member(2.into()).unwrap().metadata().clone();
     cluster.nodes[1].0.set_metadata("before").unwrap();
     let mut watch = cluster.discovery(1).watch("s").unwrap();
@@ -190,7 +190,7 @@ async fn a_nodes_own_metadata_and_its_instances_keep_each_other() {
 
 #[tokio::test(start_paused = true)]
 async fn a_deregistration_survives_an_exit_at_once_or_is_an_error() {
-    let cluster = Cluster::start(5).await;
+    let cluster = GossipNodes::start(5).await;
     let mut watch = cluster.discovery(1).watch("s").unwrap();
     let b = cluster.discovery(2).register("s", instance("b"), TTL).await.unwrap();
     let c = cluster.discovery(3).register("s", instance("c"), TTL).await.unwrap();
@@ -204,7 +204,7 @@ async fn a_deregistration_survives_an_exit_at_once_or_is_an_error() {
 
 #[tokio::test(start_paused = true)]
 async fn the_instances_of_the_last_peers_to_crash_stay_for_a_bounded_time() {
-    let cluster = Cluster::start(3).await;
+    let cluster = GossipNodes::start(3).await;
     let mut watch = Discovery::new(cluster.nodes[0].1.clone().with_isolation_max(MINUTE)).watch("s").unwrap();
     let _b = cluster.discovery(2).register("s", instance("b"), TTL).await.unwrap();
     expect(&mut watch, &["b"]).await;
@@ -215,7 +215,7 @@ async fn the_instances_of_the_last_peers_to_crash_stay_for_a_bounded_time() {
 
 #[tokio::test(start_paused = true)]
 async fn watches_and_registrations_stop_with_their_membership() {
-    let cluster = Cluster::start(1).await;
+    let cluster = GossipNodes::start(1).await;
     let mut watch = cluster.discovery(1).watch("s").unwrap();
     let registration = cluster.discovery(1).register("s", instance("a"), TTL).await.unwrap();
     expect(&mut watch, &["a"]).await;

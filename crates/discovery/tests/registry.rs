@@ -23,7 +23,7 @@ const SERVERS: [(u64, &str); 3] = [(1, "memory:1"), (2, "memory:2"), (3, "memory
 const WATCHER: NodeId = NodeId::new(10);
 const SECOND: Duration = Duration::from_secs(1);
 
-struct Cluster {
+struct RegistryServers {
     network: MemoryNetwork,
     disks: BTreeMap<u64, Memory>,
     servers: BTreeMap<u64, Server>,
@@ -31,7 +31,7 @@ struct Cluster {
     registrar: Arc<dyn Provider>,
 }
 
-impl Cluster {
+impl RegistryServers {
     async fn start() -> Self {
         let network = MemoryNetwork::new(1.into());
         let client = |id| Arc::new(Client::new(Arc::new(network.join(id)), SERVERS).unwrap());
@@ -93,7 +93,7 @@ impl Cluster {
 }
 
 #[async_trait]
-impl Harness for Cluster {
+impl Harness for RegistryServers {
     async fn watcher(&mut self) -> Arc<dyn Provider> {
         self.watcher.clone()
     }
@@ -120,12 +120,12 @@ impl Harness for Cluster {
 
 #[tokio::test(start_paused = true)]
 async fn conforms() {
-    assert_eq!(conformance::run(&mut Cluster::start().await).await.unwrap(), [""; 0]);
+    assert_eq!(conformance::run(&mut RegistryServers::start().await).await.unwrap(), [""; 0]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_dead_instance_leaves_just_after_its_lease() {
-    let cluster = Cluster::start().await;
+    let cluster = RegistryServers::start().await;
     let mut watch = cluster.watch();
     cluster.abandon("dead").await;
     expect(&mut watch, &["dead"]).await;
@@ -136,7 +136,7 @@ async fn a_dead_instance_leaves_just_after_its_lease() {
 
 #[tokio::test(start_paused = true)]
 async fn a_full_restart_keeps_the_live_and_expires_the_dead() {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = RegistryServers::start().await;
     let (mut watch, _live) = (cluster.watch(), cluster.register("live").await);
     cluster.compact().await;
     cluster.abandon("dead").await;
@@ -156,7 +156,7 @@ async fn a_full_restart_keeps_the_live_and_expires_the_dead() {
 
 #[tokio::test(start_paused = true)]
 async fn instances_and_watches_recover_from_a_wiped_registry() {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = RegistryServers::start().await;
     let (mut watch, _live) = (cluster.watch(), cluster.register("live").await);
     cluster.abandon("dead").await;
     expect(&mut watch, &["dead", "live"]).await;
@@ -170,7 +170,7 @@ async fn instances_and_watches_recover_from_a_wiped_registry() {
 
 #[tokio::test(start_paused = true)]
 async fn a_watch_on_a_lagging_replica_resynchronises_from_a_snapshot() {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = RegistryServers::start().await;
     let id = cluster.leader().await % 3 + 1;
     let mut watch = Discovery::new(cluster.servers[&id].client()).watch("s").unwrap();
     let old = cluster.register("old").await;
@@ -187,7 +187,7 @@ async fn a_watch_on_a_lagging_replica_resynchronises_from_a_snapshot() {
 
 #[tokio::test(start_paused = true)]
 async fn leader_failures_at_any_moment_expire_no_live_instance() {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = RegistryServers::start().await;
     let (mut watch, mut rng) = (cluster.watch(), Rng::from_seed(1));
     let _live = (cluster.register("a").await, cluster.register("b").await);
     expect(&mut watch, &["a", "b"]).await;
@@ -211,7 +211,7 @@ async fn leader_failures_at_any_moment_expire_no_live_instance() {
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_has_not_noticed_its_isolation_expires_nothing() {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = RegistryServers::start().await;
     // Server 1 leads, and does not step down by itself.
     cluster.crash(1);
     let mut config = Config::new(1).members(SERVERS);
@@ -254,7 +254,7 @@ async fn a_paused_leader_does_not_count_the_pause() {
 
 #[tokio::test(start_paused = true)]
 async fn a_client_that_reaches_only_a_follower_stays_registered() {
-    let cluster = Cluster::start().await;
+    let cluster = RegistryServers::start().await;
     let leader = cluster.leader().await;
     cluster.network.cut(11.into(), leader.into());
     let (mut watch, _live) = (cluster.watch(), cluster.register("live").await);
@@ -264,7 +264,7 @@ async fn a_client_that_reaches_only_a_follower_stays_registered() {
 
 #[tokio::test(start_paused = true)]
 async fn a_full_service_refuses_more_and_can_still_be_watched() {
-    let cluster = Cluster::start().await;
+    let cluster = RegistryServers::start().await;
     let lease =
         |n: usize| Lease::new("s", instance(&n.to_string()).with_metadata("k", "v".repeat(4000)), TTL * 99);
     let mut count = 0;
@@ -281,7 +281,7 @@ async fn a_full_service_refuses_more_and_can_still_be_watched() {
 
 #[tokio::test(start_paused = true)]
 async fn bad_requests_and_server_lists_are_refused() {
-    let cluster = Cluster::start().await;
+    let cluster = RegistryServers::start().await;
     let transport: Arc<dyn Transport> = Arc::new(cluster.network.join(12.into()));
     for body in ["", "\x01", "\x01\x09", "\x02\x04"] {
         let answer = transport.call(1.into(), Message::new(REGISTRY_PROTOCOL, body)).await;
@@ -300,7 +300,7 @@ async fn bad_requests_and_server_lists_are_refused() {
 
 #[tokio::test(start_paused = true)]
 async fn dropping_a_server_stops_its_raft_node() {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = RegistryServers::start().await;
     let server = cluster.servers.remove(&cluster.leader().await).unwrap();
     let (mut status, watch) = (server.raft().watch(), Discovery::new(server.client()).watch("s").unwrap());
     until(|| watch.current().is_some()).await;
@@ -318,7 +318,7 @@ async fn a_silent_server_leaves_time_to_renew_a_short_lease_at_another() {
             std::future::pending().await
         }
     }
-    let cluster = Cluster::start().await;
+    let cluster = RegistryServers::start().await;
     let frozen = cluster.network.join(4.into());
     let _handler = frozen.register(REGISTRY_PROTOCOL, Arc::new(Silent)).unwrap();
     let transport = Arc::new(cluster.network.join(12.into()));
@@ -333,7 +333,7 @@ async fn a_silent_server_leaves_time_to_renew_a_short_lease_at_another() {
 
 #[tokio::test(start_paused = true)]
 async fn a_server_reports_its_changes_and_is_unhealthy_without_a_majority() {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = RegistryServers::start().await;
     let leader = cluster.leader().await;
     let server = cluster.servers.remove(&leader).unwrap();
     let mut events = server.events();
@@ -356,7 +356,7 @@ async fn a_server_reports_its_changes_and_is_unhealthy_without_a_majority() {
 
 #[tokio::test(start_paused = true)]
 async fn a_servers_watch_yields_when_it_becomes_healthy() {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = RegistryServers::start().await;
     let follower = cluster.leader().await % 3 + 1;
     cluster.crash(follower);
     cluster.compact().await;
@@ -400,8 +400,8 @@ async fn a_failed_start_unlocks_the_log() {
 
 #[tokio::test(start_paused = true)]
 async fn a_service_can_start_first_and_a_wiped_registry_empties_no_list() {
-    let mut cluster = Cluster::start().await;
-    let wipe = |cluster: &mut Cluster| {
+    let mut cluster = RegistryServers::start().await;
+    let wipe = |cluster: &mut RegistryServers| {
         (1..=3).for_each(|id| cluster.crash(id));
         cluster.disks.clear();
     };
@@ -431,7 +431,7 @@ async fn a_service_can_start_first_and_a_wiped_registry_empties_no_list() {
 
 #[tokio::test(start_paused = true)]
 async fn one_of_three_servers_may_stop() {
-    let cluster = Cluster::start().await;
+    let cluster = RegistryServers::start().await;
     let tolerates = |count| cluster.servers.values().any(|it| it.status().fault_tolerance == Some(count));
     until(|| tolerates(1)).await;
     cluster.servers[&3].shutdown_when_safe(10 * SECOND).await.unwrap();

@@ -6,11 +6,11 @@ use quorate_kv::txn::Compare;
 use quorate_kv::{Condition, Error, Keys, Kv, Limits, Op, Txn};
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::{Cluster, SECOND};
+use crate::cluster::{KvCluster, SECOND};
 
 pub(crate) async fn on_both(check: impl AsyncFn(&Kv)) {
-    check(&Cluster::formed().await.members[&2]).await;
-    let mut cluster = Cluster::formed().await;
+    check(&KvCluster::formed().await.members[&2]).await;
+    let mut cluster = KvCluster::formed().await;
     check(&cluster.client(100)).await;
 }
 
@@ -183,7 +183,7 @@ async fn a_typed_value_survives_a_new_field_and_is_not_misread() {
 
 #[tokio::test(start_paused = true)]
 async fn without_a_majority_only_stale_reads_work() {
-    let mut cluster = Cluster::formed().await;
+    let mut cluster = KvCluster::formed().await;
     let kv = cluster.client(100);
     kv.put("a", "1").await.unwrap();
     tokio::time::sleep(SECOND).await;

@@ -11,11 +11,11 @@ use quorate_transport::MemoryNetwork;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::{sleep, timeout};
 
-use crate::cluster::{Cluster, SECOND};
+use crate::cluster::{KvCluster, SECOND};
 
 #[tokio::test(start_paused = true)]
 async fn concurrent_puts_share_entries_and_each_has_its_own_revision_and_result() {
-    let mut cluster = Cluster::formed().await;
+    let mut cluster = KvCluster::formed().await;
     let (kv, leader) =
         (cluster.client(100).with_batching().await.unwrap(), &cluster.members[&cluster.leader().unwrap()]);
     let (mut watch, before) = (kv.watch(Keys::all()).await.unwrap(), leader.status().commit);
@@ -39,7 +39,7 @@ async fn concurrent_puts_share_entries_and_each_has_its_own_revision_and_result(
 
 #[tokio::test(start_paused = true)]
 async fn concurrent_gets_of_the_largest_values_succeed() {
-    let mut cluster = Cluster::formed().await;
+    let mut cluster = KvCluster::formed().await;
     let kv = cluster.client(100).with_batching().await.unwrap();
     kv.put("large", vec![1; 512 << 10]).await.unwrap();
     for entry in join_all((0..20).map(|_| kv.get("large"))).await {
@@ -64,7 +64,7 @@ async fn batching_is_refused_if_a_batch_could_exceed_the_limit_of_a_command() {
 
 #[tokio::test(start_paused = true)]
 async fn a_cancelled_put_does_not_overwrite_the_next_write() {
-    let mut cluster = Cluster::formed().await;
+    let mut cluster = KvCluster::formed().await;
     let kv = cluster.client(100).with_batching().await.unwrap();
     for patience in [0, 100, 300] {
         (1..=3).for_each(|id| cluster.network.cut(100.into(), id.into()));
@@ -81,7 +81,7 @@ async fn a_cancelled_put_does_not_overwrite_the_next_write() {
 
 #[tokio::test(start_paused = true)]
 async fn an_outage_fails_each_call_and_a_cancelled_batch_is_not_retried() {
-    let mut cluster = Cluster::formed().await;
+    let mut cluster = KvCluster::formed().await;
     let kv = cluster.client(100).with_batching().await.unwrap();
     (1..=3).for_each(|id| cluster.crash(id));
     for result in join_all((0..5).map(|key| kv.put([key], ""))).await {
@@ -96,7 +96,7 @@ async fn an_outage_fails_each_call_and_a_cancelled_batch_is_not_retried() {
 #[test]
 fn a_batch_does_not_depend_on_the_runtime_that_began_it() {
     let (active, idle) = (runtime(), runtime());
-    let cluster = active.block_on(Cluster::formed());
+    let cluster = active.block_on(KvCluster::formed());
     let kv = active.block_on(cluster.members[&1].with_batching()).unwrap();
     let mut gets = Box::pin(join_all((0..3).map(|_| kv.get("a"))));
     idle.block_on(async { assert!((&mut gets).now_or_never().is_none()) });
@@ -106,7 +106,7 @@ fn a_batch_does_not_depend_on_the_runtime_that_began_it() {
 
 #[tokio::test(start_paused = true)]
 async fn batches_that_are_not_polled_block_no_call() {
-    let mut cluster = Cluster::formed().await;
+    let mut cluster = KvCluster::formed().await;
     let kv = cluster.client(100).with_batching().await.unwrap();
     cluster.delay(100, SECOND / 25);
     for (count, polls) in [(5, 1), (5, 2), (600, 2)] {
@@ -122,7 +122,7 @@ async fn batches_that_are_not_polled_block_no_call() {
 #[test]
 fn calls_neither_join_nor_drive_the_batch_of_another_runtime() {
     let (active, idle) = (runtime(), runtime());
-    let cluster = active.block_on(Cluster::formed());
+    let cluster = active.block_on(KvCluster::formed());
     let kv = active.block_on(cluster.members[&1].with_batching()).unwrap();
     let mut puts = Vec::from_iter((0..3).map(|_| Box::pin(kv.put("key", "old"))));
     idle.block_on(async { puts.iter_mut().for_each(|put| assert!(put.now_or_never().is_none())) });
@@ -134,7 +134,7 @@ fn calls_neither_join_nor_drive_the_batch_of_another_runtime() {
 
 #[tokio::test(start_paused = true)]
 async fn a_batch_goes_on_without_the_caller_that_has_sent_it() {
-    let mut cluster = Cluster::formed().await;
+    let mut cluster = KvCluster::formed().await;
     let kv = cluster.client(100).with_batching().await.unwrap();
     let mut gets = Vec::from_iter((0..3).map(|_| Box::pin(kv.get("a"))));
     for at in [0, 1, 2, 1] {

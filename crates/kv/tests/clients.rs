@@ -10,11 +10,11 @@ use quorate_kv::raft::storage::Memory;
 use quorate_kv::{Config, Handle, Keys, Kv, Member, Op, Txn};
 use tokio::time::{sleep, timeout};
 
-use crate::cluster::{Cluster, SECOND};
+use crate::cluster::{KvCluster, SECOND};
 
 #[tokio::test(start_paused = true)]
 async fn futures_that_are_not_polled_block_no_call() {
-    let mut cluster = Cluster::formed().await;
+    let mut cluster = KvCluster::formed().await;
     let kv = cluster.client(100);
     cluster.delay(100, SECOND / 25);
     // The first one is in the middle of dialling, and the others exceed the calls in flight.
@@ -29,7 +29,7 @@ async fn futures_that_are_not_polled_block_no_call() {
 
 #[tokio::test(start_paused = true)]
 async fn renewals_go_before_queued_writes() {
-    let mut cluster = Cluster::formed().await;
+    let mut cluster = KvCluster::formed().await;
     let kv = cluster.client(100);
     cluster.delay(100, SECOND / 2);
     let lease = kv.lease(5 * SECOND).await.unwrap();
@@ -42,7 +42,7 @@ async fn renewals_go_before_queued_writes() {
 
 #[tokio::test(start_paused = true)]
 async fn a_process_without_the_state_refuses_a_sequential_read() {
-    let mut cluster = Cluster::formed().await;
+    let mut cluster = KvCluster::formed().await;
     cluster.members[&1].put("a", "").await.unwrap();
     let outsider = Member::start(Config::new(4), Memory::new(4), Arc::new(cluster.network.join(4.into())))
         .await
@@ -60,7 +60,7 @@ async fn a_process_without_the_state_refuses_a_sequential_read() {
 
 #[tokio::test(start_paused = true)]
 async fn a_sequential_reader_leaves_a_member_that_is_cut_off() {
-    let mut cluster = Cluster::formed().await;
+    let mut cluster = KvCluster::formed().await;
     let (kv, leader) =
         (cluster.client(100).with_consistency(Consistency::Sequential), cluster.leader().unwrap());
     for _ in 0..3 {
@@ -79,7 +79,7 @@ async fn a_sequential_reader_leaves_a_member_that_is_cut_off() {
 
 #[tokio::test(start_paused = true)]
 async fn many_watches_are_served_at_once_by_followers() {
-    let mut cluster = Cluster::formed().await;
+    let mut cluster = KvCluster::formed().await;
     let (mut watches, leader) = (Vec::new(), cluster.leader().unwrap());
     for id in 100..106 {
         let kv = cluster.client(id);
@@ -103,7 +103,7 @@ async fn many_watches_are_served_at_once_by_followers() {
 
 #[tokio::test(start_paused = true)]
 async fn the_replies_to_clients_that_have_exited_are_bounded() {
-    let mut cluster = Cluster::formed().await;
+    let mut cluster = KvCluster::formed().await;
     cluster.members[&1].put("a", vec![0; 500_000]).await.unwrap();
     for id in 100..150 {
         let kv = cluster.client(id);
@@ -116,7 +116,7 @@ async fn the_replies_to_clients_that_have_exited_are_bounded() {
 
 #[tokio::test(start_paused = true)]
 async fn a_busy_watch_does_not_delay_a_quiet_one() {
-    let mut cluster = Cluster::with(0, 16 << 20).await;
+    let mut cluster = KvCluster::with(0, 16 << 20).await;
     let kv = cluster.client(100);
     let (busy, mut quiet) = (kv.watch("busy").await.unwrap(), kv.watch("quiet").await.unwrap());
     let busy = tokio::spawn(busy.take(40).count());
@@ -132,7 +132,7 @@ async fn a_busy_watch_does_not_delay_a_quiet_one() {
 
 #[tokio::test(start_paused = true)]
 async fn concurrent_changes_of_different_limits_are_both_kept() {
-    let mut cluster = Cluster::formed().await;
+    let mut cluster = KvCluster::formed().await;
     let (first, second) = (cluster.client(100), cluster.client(101));
     let (one, other) = tokio::join!(first.set_bytes_max(7), second.set_history_bytes_max(8));
     assert_eq!((one.unwrap().bytes_max, other.unwrap().history_bytes_max), (7, 8));

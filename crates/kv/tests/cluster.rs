@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
 pub(crate) const SEED: &str = "memory:seed";
 
-pub(crate) struct Cluster {
+pub(crate) struct KvCluster {
     pub(crate) network: MemoryNetwork,
     pub(crate) members: BTreeMap<u64, Member>,
     pub(crate) transports: BTreeMap<u64, Arc<Faulty>>,
@@ -26,7 +26,7 @@ pub(crate) struct Cluster {
     serial: u64,
 }
 
-impl Cluster {
+impl KvCluster {
     pub(crate) async fn formed() -> Self {
         Self::with(0, 1 << 20).await
     }

@@ -7,12 +7,12 @@ use quorate_kv::{Config, Error, Handle, Keys, Limits, Log, Member, ServerConfig,
 use quorate_transport::MemoryNetwork;
 use tokio::time::sleep;
 
-use crate::cluster::{Cluster, SECOND};
+use crate::cluster::{KvCluster, SECOND};
 use crate::disk::start;
 
 #[tokio::test(start_paused = true)]
 async fn the_history_is_kept_for_its_age_and_no_longer() {
-    let mut cluster = Cluster::formed().await;
+    let mut cluster = KvCluster::formed().await;
     cluster.store = || Store::in_memory().with_history_age(60 * SECOND);
     cluster.outage(SECOND).await;
     let kv = cluster.client(100);

@@ -5,7 +5,7 @@ use quorate_kv::{Error, Keys};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::api::on_both;
-use crate::cluster::{Cluster, SECOND};
+use crate::cluster::{KvCluster, SECOND};
 
 #[tokio::test(start_paused = true)]
 async fn an_expiry_deletes_the_keys_in_one_revision_and_on_time() {
@@ -38,7 +38,7 @@ async fn an_expiry_deletes_the_keys_in_one_revision_and_on_time() {
 
 #[tokio::test(start_paused = true)]
 async fn a_renewed_lease_survives_frozen_leaders_and_ends_after_a_drop() {
-    let mut cluster = Cluster::formed().await;
+    let mut cluster = KvCluster::formed().await;
     let kv = cluster.client(100);
     let lease = kv.lease(3 * SECOND).await.unwrap();
     kv.put_with_lease("a", "", lease.id()).await.unwrap();
@@ -56,7 +56,7 @@ async fn a_renewed_lease_survives_frozen_leaders_and_ends_after_a_drop() {
 
 #[tokio::test(start_paused = true)]
 async fn a_holder_that_is_cut_off_learns_of_the_loss_before_the_expiry() {
-    let mut cluster = Cluster::formed().await;
+    let mut cluster = KvCluster::formed().await;
     let lease = cluster.client(100).lease(3 * SECOND).await.unwrap();
     let member = &cluster.members[&1];
     member.put_with_lease("a", "", lease.id()).await.unwrap();
@@ -70,7 +70,7 @@ async fn a_holder_that_is_cut_off_learns_of_the_loss_before_the_expiry() {
 
 #[tokio::test(start_paused = true)]
 async fn leases_outlast_an_outage_and_expire_after_a_restart_from_snapshots() {
-    let mut cluster = Cluster::formed().await;
+    let mut cluster = KvCluster::formed().await;
     let kv = cluster.client(100);
     kv.put_with_lease("a", "", kv.grant(10 * SECOND).await.unwrap()).await.unwrap();
     for id in 1..=3 {
@@ -88,7 +88,7 @@ async fn leases_outlast_an_outage_and_expire_after_a_restart_from_snapshots() {
 
 #[tokio::test(start_paused = true)]
 async fn many_leases_that_end_at_once_all_expire() {
-    let cluster = Cluster::formed().await;
+    let cluster = KvCluster::formed().await;
     let kv = &cluster.members[&1];
     for key in 0..20u8 {
         kv.put_with_lease([key], vec![0; 100_000], kv.grant(SECOND).await.unwrap()).await.unwrap();
@@ -99,7 +99,7 @@ async fn many_leases_that_end_at_once_all_expire() {
 
 #[tokio::test(start_paused = true)]
 async fn a_lease_takes_no_more_than_it_can_delete() {
-    let cluster = Cluster::formed().await;
+    let cluster = KvCluster::formed().await;
     let (kv, value) = (&cluster.members[&1], vec![0; Size::Value.max() as usize]);
     let lease = kv.lease(SECOND).await.unwrap();
     for key in 0..31u8 {
@@ -115,7 +115,7 @@ async fn a_lease_takes_no_more_than_it_can_delete() {
 
 #[tokio::test(start_paused = true)]
 async fn a_lease_that_has_survived_an_outage_resumes() {
-    let mut cluster = Cluster::formed().await;
+    let mut cluster = KvCluster::formed().await;
     let kv = cluster.client(100);
     let mut lease = kv.lease(10 * SECOND).await.unwrap();
     kv.put_with_lease("a", "", lease.id()).await.unwrap();

@@ -7,11 +7,11 @@ use quorate_kv::{Error, Keys, Op, Txn};
 use tokio::time::{sleep, timeout};
 
 use crate::api::on_both;
-use crate::cluster::{Cluster, SECOND};
+use crate::cluster::{KvCluster, SECOND};
 
 #[tokio::test(start_paused = true)]
 async fn holders_take_turns_through_failovers() {
-    let mut cluster = Cluster::formed().await;
+    let mut cluster = KvCluster::formed().await;
     let workers = Vec::from_iter((100..106).map(|id| cluster.client(id))).into_iter().map(|kv| async move {
         let lock = kv.lock("lock", 5 * SECOND).await.unwrap();
         assert!(kv.put_if_absent("inside", "").await.unwrap());
@@ -36,7 +36,7 @@ async fn holders_take_turns_through_failovers() {
 
 #[tokio::test(start_paused = true)]
 async fn a_holder_that_is_cut_off_is_told_first_and_then_fenced() {
-    let mut cluster = Cluster::formed().await;
+    let mut cluster = KvCluster::formed().await;
     let (kv, other) = (cluster.client(100), cluster.client(101));
     let mut lock = kv.lock("lock", 3 * SECOND).await.unwrap();
     cluster.freeze(100);
@@ -88,7 +88,7 @@ async fn an_observer_follows_the_leader_and_its_value() {
 
 #[tokio::test(start_paused = true)]
 async fn a_standby_waits_through_partitions_that_end_its_lease() {
-    let mut cluster = Cluster::formed().await;
+    let mut cluster = KvCluster::formed().await;
     let (holder, kv) = (cluster.members[&1].lock("lock", 5 * SECOND).await.unwrap(), cluster.client(100));
     let partitions = async {
         for _ in 0..6 {
@@ -105,7 +105,7 @@ async fn a_standby_waits_through_partitions_that_end_its_lease() {
 #[tokio::test(start_paused = true)]
 async fn a_call_that_meets_an_outage_does_not_wait_for_its_own_claim() {
     for step in 0..12 {
-        let mut cluster = Cluster::formed().await;
+        let mut cluster = KvCluster::formed().await;
         let kv = cluster.client(100);
         kv.put("a", "").await.unwrap();
         cluster.delay(100, SECOND / 100);

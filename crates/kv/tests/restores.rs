@@ -12,7 +12,7 @@ use quorate_kv::{
 use quorate_transport::MemoryNetwork;
 use tokio::time::{sleep, timeout};
 
-use crate::cluster::{Cluster, SECOND};
+use crate::cluster::{KvCluster, SECOND};
 
 async fn start(network: &MemoryNetwork, id: u64, disk: Memory) -> Member {
     start_with(network, id, disk, Store::in_memory().with_monotonic_revisions()).await
@@ -26,7 +26,7 @@ async fn start_with(network: &MemoryNetwork, id: u64, disk: Memory, store: Store
 
 #[tokio::test(start_paused = true)]
 async fn a_restored_cluster_moves_its_revision_forward_once_and_regains_its_voters() {
-    let old = Cluster::formed().await;
+    let old = KvCluster::formed().await;
     old.members[&1].put("a", "").await.unwrap();
     let backup = old.members[&1].node().backup().await.unwrap();
     let lost = old.members[&1].lock("lock", 60 * SECOND).await.unwrap();
@@ -53,7 +53,7 @@ async fn a_restored_cluster_moves_its_revision_forward_once_and_regains_its_vote
 
 #[tokio::test(start_paused = true)]
 async fn a_holder_in_the_backup_fails_its_guard_and_its_renewal() {
-    let old = Cluster::formed().await;
+    let old = KvCluster::formed().await;
     let lock = old.members[&1].lock("lock", 60 * SECOND).await.unwrap();
     let (backup, disk) = (old.members[&1].node().backup().await.unwrap(), Memory::new(10));
     backup.restore(disk.clone(), 1).unwrap();
@@ -73,7 +73,7 @@ async fn a_holder_in_the_backup_fails_its_guard_and_its_renewal() {
 
 #[tokio::test(start_paused = true)]
 async fn a_restored_cluster_replaces_a_joiner_that_died_before_it_voted() {
-    let backup = Cluster::formed().await.members[&1].node().backup().await.unwrap();
+    let backup = KvCluster::formed().await.members[&1].node().backup().await.unwrap();
     let (network, disk) = (MemoryNetwork::new(1.into()), Memory::new(10));
     backup.restore(disk.clone(), 1).unwrap();
     let first = start(&network, 1, disk).await;
@@ -87,7 +87,7 @@ async fn a_restored_cluster_replaces_a_joiner_that_died_before_it_voted() {
 
 /// Node 1's disk after a restore and after a forced recovery, and a lease that was granted before them.
 async fn recovered_disks() -> ([Memory; 2], LeaseId) {
-    let mut old = Cluster::formed().await;
+    let mut old = KvCluster::formed().await;
     let lease = old.members[&1].grant(600 * SECOND).await.unwrap();
     let (backup, restored) = (old.members[&1].node().backup().await.unwrap(), Memory::new(10));
     backup.restore(restored.clone(), 1).unwrap();

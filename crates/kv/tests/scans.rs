@@ -6,11 +6,11 @@ use quorate_kv::{Error, Keys, Limits, Op, Txn};
 use tokio::time::timeout;
 
 use crate::api::on_both;
-use crate::cluster::{Cluster, SECOND};
+use crate::cluster::{KvCluster, SECOND};
 
 #[tokio::test(start_paused = true)]
 async fn a_scan_shows_its_revision_after_the_history_has_lost_it() {
-    let cluster = Cluster::formed().await;
+    let cluster = KvCluster::formed().await;
     let kv = &cluster.members[&1];
     kv.set_limits(Limits::default().with_history_bytes_max(20_000)).await.unwrap();
     for seed in 0..3 {
@@ -75,7 +75,7 @@ async fn a_prefix_that_exceeds_the_history_is_deleted_in_parts() {
 
 #[tokio::test(start_paused = true)]
 async fn a_scan_does_not_read_the_keys_that_are_appended() {
-    let cluster = Cluster::formed().await;
+    let cluster = KvCluster::formed().await;
     let kv = &cluster.members[&1];
     for key in 0..10u8 {
         kv.put([0, key], "").await.unwrap();

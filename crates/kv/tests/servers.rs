@@ -11,12 +11,12 @@ use quorate_kv::{Condition, Entry, Error, Keys, Kv, LeaseId, Op, Txn};
 use serde_json::{Value, json};
 
 use self::etcd::{Etcd, bytes, encode, list, number};
-use crate::cluster::Cluster;
+use crate::cluster::KvCluster;
 
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn random_operations_match_etcd() {
-    let (etcd, mut cluster) = (Etcd::start().await, Cluster::formed().await);
+    let (etcd, mut cluster) = (Etcd::start().await, KvCluster::formed().await);
     let mut pair = Pair { kv: cluster.client(100), etcd, rng: Rng::from_seed(1), lease: None, lock: None };
     let mut live = pair.kv.watch(Keys::prefix("k")).await.unwrap().with_previous();
     let mut changes = Vec::new();

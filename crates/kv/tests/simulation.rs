@@ -13,7 +13,7 @@ use quorate_sim::Seeds;
 use quorate_transport::faulty::Faults;
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::{Cluster, SECOND};
+use crate::cluster::{KvCluster, SECOND};
 use crate::workload::Workload;
 
 #[test]
@@ -51,7 +51,7 @@ fn simulate(seed: u64) -> Vec<String> {
 async fn run(seed: u64, story: &mut Vec<String>) {
     let (_seeded, start) = (quorate_driver::simulation::enter(!seed), Instant::now());
     let mut rng = Rng::from_seed(seed);
-    let mut cluster = Cluster::with(seed, [300, 3000, 1 << 20][rng.index(3)]).await;
+    let mut cluster = KvCluster::with(seed, [300, 3000, 1 << 20][rng.index(3)]).await;
     let mut clients = [100, 101, 102].map(|id| cluster.client(id));
     for client in &mut clients[1..] {
         *client = client.with_batching().await.unwrap();
@@ -103,7 +103,7 @@ async fn run(seed: u64, story: &mut Vec<String>) {
     assert!(cluster.divergence.get().is_none(), "{:?}", cluster.divergence);
 }
 
-async fn repair(cluster: &mut Cluster, ids: &[u64]) {
+async fn repair(cluster: &mut KvCluster, ids: &[u64]) {
     cluster.heal();
     for id in ids {
         if !cluster.members.contains_key(id) {

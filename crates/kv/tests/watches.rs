@@ -9,7 +9,7 @@ use quorate_kv::{Config, Error, Handle, Keys, Limits, Member, Op, Txn};
 use tokio::time::{sleep, timeout};
 
 use crate::api::on_both;
-use crate::cluster::{Cluster, SECOND};
+use crate::cluster::{KvCluster, SECOND};
 
 #[tokio::test(start_paused = true)]
 async fn a_watch_starts_now_or_at_a_past_or_future_revision() {
@@ -30,7 +30,7 @@ async fn a_watch_starts_now_or_at_a_past_or_future_revision() {
 #[tokio::test(start_paused = true)]
 async fn a_revision_that_is_larger_than_a_page_arrives_whole() {
     for feed_bytes_max in [1, 16 << 20] {
-        let mut cluster = Cluster::with(0, feed_bytes_max).await;
+        let mut cluster = KvCluster::with(0, feed_bytes_max).await;
         let kv = cluster.client(100);
         for batch in 0..8u8 {
             let put = |txn: Txn, key| txn.then(Op::put([&[batch, key][..], &[0; 1000]].concat(), ""));
@@ -45,7 +45,7 @@ async fn a_revision_that_is_larger_than_a_page_arrives_whole() {
 
 #[tokio::test(start_paused = true)]
 async fn a_slow_watch_ends_at_a_compaction_and_a_quiet_one_does_not() {
-    let mut cluster = Cluster::with(0, 20_000).await;
+    let mut cluster = KvCluster::with(0, 20_000).await;
     let kv = cluster.client(100);
     kv.set_limits(Limits::default().with_history_bytes_max(100_000)).await.unwrap();
     let (slow, mut quiet) = (kv.watch("busy").await.unwrap(), kv.watch("quiet").await.unwrap());
@@ -74,7 +74,7 @@ async fn a_slow_watch_ends_at_a_compaction_and_a_quiet_one_does_not() {
 
 #[tokio::test(start_paused = true)]
 async fn a_watch_reports_an_outage_and_then_continues() {
-    let mut cluster = Cluster::formed().await;
+    let mut cluster = KvCluster::formed().await;
     let mut watch = cluster.client(100).watch("a").await.unwrap();
     cluster.freeze(100);
     cluster.members[&1].put("a", "").await.unwrap();
@@ -85,7 +85,7 @@ async fn a_watch_reports_an_outage_and_then_continues() {
 
 #[tokio::test(start_paused = true)]
 async fn more_watches_than_each_limit_get_their_changes_and_leave_room_for_writes() {
-    let mut cluster = Cluster::formed().await;
+    let mut cluster = KvCluster::formed().await;
     let kv = cluster.client(100);
     let watches = join_all((0..1200).map(|_| kv.watch("a"))).await;
     let waiting = watches.into_iter().map(|watch| tokio::spawn(async { watch.unwrap().next().await }));
@@ -98,7 +98,7 @@ async fn more_watches_than_each_limit_get_their_changes_and_leave_room_for_write
 
 #[tokio::test(start_paused = true)]
 async fn a_restore_ends_watches_and_scans() {
-    let mut cluster = Cluster::formed().await;
+    let mut cluster = KvCluster::formed().await;
     let kv = cluster.client(100);
     kv.put("a", "").await.unwrap();
     let backup = cluster.members[&1].node().backup().await.unwrap();
@@ -119,7 +119,7 @@ async fn a_restore_ends_watches_and_scans() {
 
 #[tokio::test(start_paused = true)]
 async fn a_members_watch_ends_with_the_member() {
-    let cluster = Cluster::formed().await;
+    let cluster = KvCluster::formed().await;
     let member = &cluster.members[&1];
     let watch = member.watch("a").await.unwrap();
     member.put("a", "").await.unwrap();
@@ -130,7 +130,7 @@ async fn a_members_watch_ends_with_the_member() {
 
 #[tokio::test(start_paused = true)]
 async fn a_member_that_is_cut_off_tells_its_watches() {
-    let cluster = Cluster::formed().await;
+    let cluster = KvCluster::formed().await;
     let mut watch = cluster.members[&1].watch("a").await.unwrap();
     cluster.freeze(1);
     assert!(watch.next().await.unwrap_err().to_string().contains("no leader"));
@@ -215,7 +215,7 @@ async fn a_watch_catches_up_from_the_feed_if_the_history_is_gone() {
 
 #[tokio::test(start_paused = true)]
 async fn a_quiet_watch_keeps_its_place_when_another_starts_after_a_burst() {
-    let mut cluster = Cluster::formed().await;
+    let mut cluster = KvCluster::formed().await;
     let kv = cluster.client(100);
     kv.set_limits(Limits::default().with_history_bytes_max(1 << 20)).await.unwrap();
     let mut quiet = kv.watch("quiet").await.unwrap();
@@ -233,7 +233,7 @@ async fn a_quiet_watch_keeps_its_place_when_another_starts_after_a_burst() {
 
 #[tokio::test(start_paused = true)]
 async fn a_watch_that_was_made_on_an_idle_runtime_works_on_another() {
-    let cluster = Cluster::formed().await;
+    let cluster = KvCluster::formed().await;
     let kv = cluster.members[&1].clone();
     let make = move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();

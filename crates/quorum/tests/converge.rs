@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::cluster::{CAUSAL, CONSENSUS, Cluster, LATEST, MERGED, REGISTER, bytes, key, plain};
+use crate::cluster::{CAUSAL, CONSENSUS, LATEST, MERGED, REGISTER, SansIoCluster, bytes, key, plain};
 use bytes::Bytes;
 use quorate_core::{BootId, NodeId, Time};
 use quorate_quorum::config::{AntiEntropy, HandOff, HintLimits, Repair};
@@ -49,9 +49,9 @@ fn read(keyspace: KeyspaceId) -> Action {
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
 fn anti_entropy_repairs_missed_writes_without_a_read() {
-    for seed in Cluster::seeds(10) {
+    for seed in SansIoCluster::seeds(10) {
         println!("seed {seed}");
-        let mut cluster = Cluster::new(3, seed, comparing);
+        let mut cluster = SansIoCluster::new(3, seed, comparing);
         cluster.crash(3);
         let all = [CAUSAL, LATEST, REGISTER, MERGED, CONSENSUS];
         for keyspace in all {
@@ -78,7 +78,7 @@ fn anti_entropy_repairs_missed_writes_without_a_read() {
 
 #[test]
 fn converged_replicas_exchange_few_messages() {
-    let mut cluster = Cluster::new(3, 1, comparing);
+    let mut cluster = SansIoCluster::new(3, 1, comparing);
     for at in 0..500 {
         cluster.call(1, &key(LATEST, &at.to_string()), write(LATEST, Some("v"))).expect("up");
     }
@@ -92,7 +92,7 @@ fn converged_replicas_exchange_few_messages() {
 
 #[test]
 fn records_are_sent_at_a_bounded_rate() {
-    let mut cluster = Cluster::new(3, 1, |config| {
+    let mut cluster = SansIoCluster::new(3, 1, |config| {
         comparing(config);
         config.anti_entropy =
             Some(AntiEntropy { every: EVERY, bytes_per_second: 20_000, ..AntiEntropy::default() });
@@ -104,7 +104,7 @@ fn records_are_sent_at_a_bounded_rate() {
     }
     cluster.run_for(Duration::from_secs(1));
     cluster.start(3, Start::Found);
-    let has = |cluster: &Cluster| {
+    let has = |cluster: &SansIoCluster| {
         (0..100).filter(|at| cluster.record(3, &key(LATEST, &at.to_string())).is_some()).count()
     };
     cluster.run_for(Duration::from_secs(2));
@@ -116,9 +116,9 @@ fn records_are_sent_at_a_bounded_rate() {
 
 #[test]
 fn a_tombstone_is_removed_only_when_all_owners_have_it() {
-    for seed in Cluster::seeds(10) {
+    for seed in SansIoCluster::seeds(10) {
         println!("seed {seed}");
-        let mut cluster = Cluster::new(3, seed, forgetting);
+        let mut cluster = SansIoCluster::new(3, seed, forgetting);
         let all = [CAUSAL, LATEST, REGISTER, CONSENSUS];
         for keyspace in all {
             let key = key(keyspace, "k");
@@ -157,7 +157,7 @@ fn a_tombstone_is_removed_only_when_all_owners_have_it() {
 
 #[test]
 fn many_tombstones_that_are_due_together_are_removed_together() {
-    let mut cluster = Cluster::new(3, 1, forgetting);
+    let mut cluster = SansIoCluster::new(3, 1, forgetting);
     let keys: Vec<Key> = (0..200).map(|at| key(LATEST, &at.to_string())).collect();
     for key in &keys {
         cluster.call(1, key, write(LATEST, None)).expect("up");
@@ -169,7 +169,7 @@ fn many_tombstones_that_are_due_together_are_removed_together() {
 
 #[test]
 fn the_age_of_a_tombstone_survives_a_restart() {
-    let mut cluster = Cluster::new(3, 1, forgetting);
+    let mut cluster = SansIoCluster::new(3, 1, forgetting);
     for keyspace in [CAUSAL, LATEST, REGISTER] {
         cluster.call(1, &key(keyspace, "k"), write(keyspace, None)).expect("up");
     }
@@ -188,9 +188,9 @@ fn the_age_of_a_tombstone_survives_a_restart() {
 
 #[test]
 fn a_damaged_record_is_taken_from_the_other_owners() {
-    for seed in Cluster::seeds(5) {
+    for seed in SansIoCluster::seeds(5) {
         println!("seed {seed}");
-        let mut cluster = Cluster::new(3, seed, forgetting);
+        let mut cluster = SansIoCluster::new(3, seed, forgetting);
         for keyspace in [CAUSAL, LATEST, REGISTER] {
             let key = key(keyspace, "k");
             cluster.call(1, &key, write(keyspace, Some("v"))).expect("up");
@@ -207,7 +207,7 @@ fn a_damaged_record_is_taken_from_the_other_owners() {
 /// A client may write with a context that it read before the key was deleted and purged.
 #[test]
 fn a_context_from_before_a_purge_replaces_nothing_new() {
-    let mut cluster = Cluster::new(3, 5, forgetting);
+    let mut cluster = SansIoCluster::new(3, 5, forgetting);
     let key = key(CAUSAL, "k");
     let mut session = Token::new();
     for text in ["a", "b", "c"] {
@@ -236,7 +236,7 @@ fn a_context_from_before_a_purge_replaces_nothing_new() {
 
 #[test]
 fn concurrent_reads_share_one_repair() {
-    let mut cluster = Cluster::new(3, 5, |config| {
+    let mut cluster = SansIoCluster::new(3, 5, |config| {
         plain(config);
         config.repair = Repair::Blocking;
     });
@@ -270,7 +270,7 @@ fn concurrent_reads_share_one_repair() {
 
 #[test]
 fn a_hint_that_outlives_deletions_is_refused() {
-    let cluster = Cluster::new(1, 1, plain);
+    let cluster = SansIoCluster::new(1, 1, plain);
     let mut config = Config::new(NodeId::new(1), cluster.view.clone());
     config.hand_off = HandOff::Never;
     config.tombstones_after = config.hints.life + config.operation_max;

@@ -18,13 +18,13 @@ const NAMES: KeyspaceId = KeyspaceId::new(2);
 const FLAGS: KeyspaceId = KeyspaceId::new(3);
 const LOCKS: KeyspaceId = KeyspaceId::new(4);
 
-struct Cluster {
+struct StoreCluster {
     network: MemoryNetwork,
     transports: Vec<Arc<MemoryTransport>>,
     stores: Vec<Store>,
 }
 
-impl Cluster {
+impl StoreCluster {
     async fn of(count: u64) -> Self {
         let network = MemoryNetwork::new(ClusterId::new(1));
         let mut cluster = Self { network, transports: Vec::new(), stores: Vec::new() };
@@ -98,7 +98,7 @@ async fn a_cluster_that_was_not_bootstrapped_reports_it() {
 
 #[tokio::test(start_paused = true)]
 async fn a_write_on_one_node_is_read_on_another() {
-    let cluster = Cluster::of(3).await;
+    let cluster = StoreCluster::of(3).await;
     let names = |node| cluster.store(node).last_writer(NAMES).unwrap();
     names(1).put("alice", "Alice").await.unwrap();
     assert_eq!(names(2).get("alice").await, Ok(text("Alice")));
@@ -108,7 +108,7 @@ async fn a_write_on_one_node_is_read_on_another() {
 
 #[tokio::test(start_paused = true)]
 async fn concurrent_carts_are_kept_as_siblings_and_joined_by_the_next_write() {
-    let cluster = Cluster::of(3).await;
+    let cluster = StoreCluster::of(3).await;
     let carts = |node| cluster.store(node).causal(CARTS).unwrap();
     carts(1).put("alice", "book", &Context::default()).await.unwrap();
     carts(2).put("alice", "pen", &Context::default()).await.unwrap();
@@ -123,7 +123,7 @@ async fn concurrent_carts_are_kept_as_siblings_and_joined_by_the_next_write() {
 
 #[tokio::test(start_paused = true)]
 async fn registers_and_locks_are_linearizable() {
-    let cluster = Cluster::of(3).await;
+    let cluster = StoreCluster::of(3).await;
     let (flags, locks) =
         (cluster.store(1).register(FLAGS).unwrap(), cluster.store(2).consensus(LOCKS).unwrap());
     flags.write("dark-mode", "on").await.unwrap();
@@ -138,7 +138,7 @@ async fn registers_and_locks_are_linearizable() {
 
 #[tokio::test(start_paused = true)]
 async fn a_minority_gets_accurate_outcomes_in_time() {
-    let cluster = Cluster::of(3).await;
+    let cluster = StoreCluster::of(3).await;
     cluster.network.isolate(NodeId::new(1));
     let names = cluster.store(1).last_writer(NAMES).unwrap().within(Duration::from_secs(1));
     let failed = names.put("key", "value").await.unwrap_err();
@@ -150,7 +150,7 @@ async fn a_minority_gets_accurate_outcomes_in_time() {
 
 #[tokio::test(start_paused = true)]
 async fn nothing_is_sent_if_too_many_replicas_are_suspected() {
-    let cluster = Cluster::of(3).await;
+    let cluster = StoreCluster::of(3).await;
     let store = cluster.store(1);
     store.suspect(NodeId::new(2), true);
     store.suspect(NodeId::new(3), true);
@@ -163,7 +163,7 @@ async fn nothing_is_sent_if_too_many_replicas_are_suspected() {
 
 #[tokio::test(start_paused = true)]
 async fn a_session_reads_its_writes_wherever_it_reads() {
-    let cluster = Cluster::of(3).await;
+    let cluster = StoreCluster::of(3).await;
     let session = cluster.store(1).session();
     for round in 0..20 {
         let value = format!("{round}");
@@ -177,7 +177,7 @@ async fn a_session_reads_its_writes_wherever_it_reads() {
 
 #[tokio::test(start_paused = true)]
 async fn a_session_drops_fully_replicated_versions() {
-    let cluster = Cluster::of(3).await;
+    let cluster = StoreCluster::of(3).await;
     let session = cluster.store(1).session();
     let empty = session.token().to_bytes().len();
     let names = cluster.store(1).last_writer(NAMES).unwrap().at(Level::ONE).in_session(&session);
@@ -196,7 +196,7 @@ async fn a_session_drops_fully_replicated_versions() {
 
 #[tokio::test(start_paused = true)]
 async fn a_stopping_store_answers_all_callers_and_releases_its_storage() {
-    let cluster = Cluster::of(3).await;
+    let cluster = StoreCluster::of(3).await;
     cluster.network.isolate(NodeId::new(1));
     let store = cluster.store(1).clone();
     let names = store.last_writer(NAMES).unwrap();
@@ -318,7 +318,7 @@ async fn a_storage_that_blocks_is_kept_off_the_runtime() {
 
 #[tokio::test(start_paused = true)]
 async fn invalid_input_is_rejected_immediately() {
-    let cluster = Cluster::of(1).await;
+    let cluster = StoreCluster::of(1).await;
     let store = cluster.store(1);
     assert_eq!(store.causal(KeyspaceId::new(9)).unwrap_err(), KeyspaceError::Unknown(KeyspaceId::new(9)));
     let other = KeyspaceError::Manner { keyspace: NAMES, wanted: Manner::Causal, manner: Manner::LastWriter };
@@ -334,7 +334,7 @@ async fn invalid_input_is_rejected_immediately() {
 
 #[tokio::test(start_paused = true)]
 async fn members_change_from_the_reported_view() {
-    let cluster = Cluster::of(3).await;
+    let cluster = StoreCluster::of(3).await;
     let store = cluster.store(1);
     assert_eq!(store.view().epoch, 1);
     let joint = store.view().joint([1, 2].map(|node| Member::new(NodeId::new(node))));
@@ -352,7 +352,7 @@ async fn members_change_from_the_reported_view() {
 
 #[tokio::test(start_paused = true)]
 async fn dropping_the_last_handle_stops_the_node() {
-    let mut cluster = Cluster::of(1).await;
+    let mut cluster = StoreCluster::of(1).await;
     let store = cluster.stores.remove(0);
     let mut names = Some(store.last_writer(NAMES).unwrap());
     drop(store);
@@ -368,7 +368,7 @@ async fn dropping_the_last_handle_stops_the_node() {
 
 #[tokio::test(start_paused = true)]
 async fn both_sides_of_a_partition_take_causal_writes_at_one_and_lose_none() {
-    let cluster = Cluster::of(3).await;
+    let cluster = StoreCluster::of(3).await;
     cluster.network.isolate(NodeId::new(3));
     let carts = |node| cluster.store(node).causal(CARTS).unwrap();
     carts(1).at(Level::ONE).put("alice", "a book", &Context::default()).await.expect("node 1 is an owner");
@@ -382,7 +382,7 @@ async fn both_sides_of_a_partition_take_causal_writes_at_one_and_lose_none() {
 #[tokio::test(start_paused = true)]
 #[cfg_attr(debug_assertions, ignore = "slow")]
 async fn contending_proposers_all_complete_their_changes() {
-    let cluster = Cluster::of(3).await;
+    let cluster = StoreCluster::of(3).await;
     for (keys, clients, turns) in [(20, 12, 100), (1, 24, 10)] {
         let tasks: Vec<_> = (0..clients)
             .map(|client| {

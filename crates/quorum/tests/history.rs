@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::cluster::{CONSENSUS, Cluster, LATEST, REGISTER, bytes, key, plain};
+use crate::cluster::{CONSENSUS, LATEST, REGISTER, SansIoCluster, bytes, key, plain};
 use bytes::Bytes;
 use quorate_core::Outcome;
 use quorate_quorum::keyspace::Context;
@@ -38,7 +38,7 @@ impl Clients {
     }
 
     /// Starts an operation on each idle client.
-    fn act(&mut self, cluster: &mut Cluster, key: &Key, nodes: u64) {
+    fn act(&mut self, cluster: &mut SansIoCluster, key: &Key, nodes: u64) {
         for client in 1..=4 {
             if self.running.contains_key(&client) {
                 continue;
@@ -82,7 +82,7 @@ impl Clients {
         }
     }
 
-    fn collect(&mut self, cluster: &Cluster) {
+    fn collect(&mut self, cluster: &SansIoCluster) {
         let ended: Vec<(u64, u64, OperationId)> = self
             .running
             .iter()
@@ -123,7 +123,7 @@ fn number(read: Option<&Bytes>) -> Option<i64> {
 }
 
 /// Marks the operations on a crashed node as unknown.
-fn forget(clients: &mut Clients, cluster: &Cluster) {
+fn forget(clients: &mut Clients, cluster: &SansIoCluster) {
     let lost: Vec<u64> = clients
         .running
         .iter()
@@ -137,7 +137,7 @@ fn forget(clients: &mut Clients, cluster: &Cluster) {
 }
 
 fn run(keyspace: KeyspaceId, seed: u64, faults: bool) -> History {
-    let mut cluster = Cluster::new(3, seed, plain);
+    let mut cluster = SansIoCluster::new(3, seed, plain);
     let key = key(keyspace, "x");
     let mut clients = Clients::new();
     if faults {
@@ -194,7 +194,7 @@ fn run(keyspace: KeyspaceId, seed: u64, faults: bool) -> History {
 
 fn check(keyspace: KeyspaceId, seeds: u64, faults: bool) {
     let (mut operations, mut done) = (0, 0);
-    for seed in Cluster::seeds(seeds) {
+    for seed in SansIoCluster::seeds(seeds) {
         println!("seed {seed}");
         let history = run(keyspace, seed, faults);
         operations += history.operations().len();
@@ -252,7 +252,7 @@ fn plain_quorum_reads_are_not_linearizable() {
 /// show this picture too.
 #[test]
 fn both_sides_of_a_partition_serve_at_level_one() {
-    let mut cluster = Cluster::new(3, 1, plain);
+    let mut cluster = SansIoCluster::new(3, 1, plain);
     let key = key(LATEST, "cart");
     let write = |value: &str| Action::Put {
         level: Level::ONE,
@@ -310,7 +310,7 @@ fn is_drawn(name: &str, title: &str, history: &History, shown: &[OperationId], b
 
 #[test]
 fn a_wiped_node_catches_up_under_load() {
-    let mut cluster = Cluster::new(3, 11, plain);
+    let mut cluster = SansIoCluster::new(3, 11, plain);
     let key = key(REGISTER, "x");
     cluster.call(1, &key, Action::WriteRegister { value: Some(bytes("1")) }).expect("up");
     cluster.wipe(3);

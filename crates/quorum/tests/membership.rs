@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::cluster::{CONSENSUS, Cluster, LATEST, bytes, key, plain};
+use crate::cluster::{CONSENSUS, LATEST, SansIoCluster, bytes, key, plain};
 use quorate_core::{NodeId, StoreId};
 use quorate_quorum::keyspace::Context;
 use quorate_quorum::protocol::{Action, Body, Change, Done, Epoch, Input, Message};
@@ -14,7 +14,7 @@ fn member(node: u64) -> Member {
 }
 
 /// Submits a view to all nodes, and waits for its effects.
-fn pass(cluster: &mut Cluster, view: View) {
+fn pass(cluster: &mut SansIoCluster, view: View) {
     cluster.view = view.clone();
     for node in cluster.hosts.keys().copied().collect::<Vec<_>>() {
         cluster.input(node, Input::View(view.clone()));
@@ -23,7 +23,7 @@ fn pass(cluster: &mut Cluster, view: View) {
 }
 
 /// Runs a complete membership change.
-fn change(cluster: &mut Cluster, members: &[u64]) {
+fn change(cluster: &mut SansIoCluster, members: &[u64]) {
     let joint = cluster.view.joint(members.iter().copied().map(member));
     pass(cluster, joint.clone());
     pass(cluster, joint.complete());
@@ -31,9 +31,9 @@ fn change(cluster: &mut Cluster, members: &[u64]) {
 
 #[test]
 fn a_returning_member_revives_no_deleted_key() {
-    for seed in Cluster::seeds(10) {
+    for seed in SansIoCluster::seeds(10) {
         println!("seed {seed}");
-        let mut cluster = Cluster::new(3, seed, plain);
+        let mut cluster = SansIoCluster::new(3, seed, plain);
         let key = key(CONSENSUS, "c");
         let set = |value| Action::Change(Change::Set(value));
         cluster.call(1, &key, set(Some(bytes("old")))).expect("three are up");
@@ -56,9 +56,9 @@ fn a_returning_member_revives_no_deleted_key() {
 /// In a view whose joint step was skipped, no new member has any records yet.
 #[test]
 fn a_view_that_skips_the_joint_step_loses_no_data() {
-    for seed in Cluster::seeds(10) {
+    for seed in SansIoCluster::seeds(10) {
         println!("seed {seed}");
-        let mut cluster = Cluster::new(3, seed, plain);
+        let mut cluster = SansIoCluster::new(3, seed, plain);
         let key = key(LATEST, "k");
         let put = Action::Put { level: Level::ALL, value: Some(bytes("kept")), context: Context::default() };
         cluster.call(1, &key, put).expect("up");
@@ -78,9 +78,9 @@ fn a_view_that_skips_the_joint_step_loses_no_data() {
 
 #[test]
 fn a_node_that_missed_a_whole_change_adopts_it() {
-    for seed in Cluster::seeds(10) {
+    for seed in SansIoCluster::seeds(10) {
         println!("seed {seed}");
-        let mut cluster = Cluster::new(4, seed, plain);
+        let mut cluster = SansIoCluster::new(4, seed, plain);
         cluster.crash(4);
         change(&mut cluster, &[1, 2, 3]);
         let view = cluster.view.clone();
@@ -96,9 +96,9 @@ fn a_node_that_missed_a_whole_change_adopts_it() {
 /// A node that bootstrapped alone is given this cluster's addresses, and claims to have caught up.
 #[test]
 fn a_view_of_another_cluster_costs_no_record() {
-    for seed in Cluster::seeds(10) {
+    for seed in SansIoCluster::seeds(10) {
         println!("seed {seed}");
-        let mut cluster = Cluster::new(3, seed, plain);
+        let mut cluster = SansIoCluster::new(3, seed, plain);
         let key = key(LATEST, "k");
         let put = Action::Put { level: Level::ALL, value: Some(bytes("kept")), context: Context::default() };
         cluster.call(1, &key, put).expect("up");
@@ -147,9 +147,9 @@ fn a_view_of_another_cluster_costs_no_record() {
 /// The old replicas delete their records when the change completes, so it waits until the new ones have caught up.
 #[test]
 fn an_early_completion_waits_for_state_transfer() {
-    for seed in Cluster::seeds(10) {
+    for seed in SansIoCluster::seeds(10) {
         println!("seed {seed}");
-        let mut cluster = Cluster::new(3, seed, plain);
+        let mut cluster = SansIoCluster::new(3, seed, plain);
         let key = key(LATEST, "k");
         let put =
             Action::Put { level: Level::QUORUM, value: Some(bytes("kept")), context: Context::default() };

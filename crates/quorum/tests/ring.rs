@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::cluster::{Cluster, LATEST, bytes, key, plain};
+use crate::cluster::{LATEST, SansIoCluster, bytes, key, plain};
 use quorate_core::NodeId;
 use quorate_quorum::error::Error;
 use quorate_quorum::keyspace::Context;
@@ -21,7 +21,7 @@ fn on_ring(config: &mut Config) {
 
 #[test]
 fn a_ring_places_keys_through_a_membership_change() {
-    let mut cluster = Cluster::new(4, 1, on_ring);
+    let mut cluster = SansIoCluster::new(4, 1, on_ring);
     let keys: Vec<Key> = (0..50).map(|at| key(LATEST, &at.to_string())).collect();
     let put = Action::Put { level: Level::ALL, value: Some(bytes("v")), context: Context::default() };
     for key in &keys {
@@ -55,7 +55,7 @@ fn drained_nodes_do_not_shrink_a_quorum() {
     }
     let put = |configure: fn(&mut Config), level| {
         let put = Action::Put { level, value: Some(bytes("v")), context: Context::default() };
-        Cluster::new(4, 1, configure).call(1, &key(LATEST, "k"), put).err()
+        SansIoCluster::new(4, 1, configure).call(1, &key(LATEST, "k"), put).err()
     };
     assert_eq!(put(drained::<1>, Level::QUORUM), Some(Error::Unavailable { alive: 1, needed: 2 }));
     assert_eq!(put(drained::<2>, Level::ALL), Some(Error::Unavailable { alive: 2, needed: 3 }));

@@ -57,7 +57,7 @@ impl Source for Counter {
     type Event = u64;
 }
 
-struct Cluster {
+struct CounterService {
     network: MemoryNetwork,
     nodes: BTreeMap<u64, (Node<Counter>, Server)>,
     transports: BTreeMap<u64, Arc<Faulty>>,
@@ -65,7 +65,7 @@ struct Cluster {
     configure: fn(&mut Config, &mut ServerConfig),
 }
 
-impl Cluster {
+impl CounterService {
     async fn formed(configure: fn(&mut Config, &mut ServerConfig)) -> Self {
         let (nodes, transports, disks) = Default::default();
         let mut cluster = Self { network: MemoryNetwork::new(1.into()), nodes, transports, disks, configure };

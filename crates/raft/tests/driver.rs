@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster::{Cluster, POISON, command, soon};
+use cluster::{MemoryGroup, POISON, command, soon};
 use quorate_core::{BootId, ClusterId, NodeId, Outcome};
 use quorate_raft::{
     Config, Draws, Memory, MemoryHub, Node, ProposeError, ReadError, RestoreError, RoleKind, StartError,
@@ -22,7 +22,7 @@ use storages::{Blocking, Slow};
 
 #[tokio::test(start_paused = true)]
 async fn a_single_node_elects_itself_and_answers() {
-    let cluster = Cluster::of(1).await;
+    let cluster = MemoryGroup::of(1).await;
     let node = cluster.node(1);
     assert_eq!(soon(node.propose(command("a"))).await, Ok(1));
     assert_eq!(soon(node.propose(command("b"))).await, Ok(2));
@@ -33,7 +33,7 @@ async fn a_single_node_elects_itself_and_answers() {
 
 #[tokio::test(start_paused = true)]
 async fn every_node_takes_proposals_and_reads() {
-    let cluster = Cluster::of(3).await;
+    let cluster = MemoryGroup::of(3).await;
     for round in 0..10 {
         for id in 1..=3 {
             let done = soon(cluster.node(id).propose(command(format!("{round}-{id}")))).await;
@@ -48,7 +48,7 @@ async fn every_node_takes_proposals_and_reads() {
 
 #[tokio::test(start_paused = true)]
 async fn concurrent_proposals_share_writes_and_messages() {
-    let cluster = Cluster::of(3).await;
+    let cluster = MemoryGroup::of(3).await;
     let leader = cluster.leader().await;
     soon(cluster.node(leader).propose(command("first"))).await.expect("committed");
     let (syncs, sent) = (cluster.disks[leader as usize - 1].syncs(), cluster.hub.sent());
@@ -70,7 +70,7 @@ async fn concurrent_proposals_share_writes_and_messages() {
 
 #[tokio::test(start_paused = true)]
 async fn a_killed_leader_is_replaced_and_nothing_acknowledged_is_lost() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = MemoryGroup::of(3).await;
     let mut acknowledged = Vec::new();
     for round in 0..5 {
         let leader = cluster.leader().await;
@@ -92,7 +92,7 @@ async fn a_killed_leader_is_replaced_and_nothing_acknowledged_is_lost() {
 
 #[tokio::test(start_paused = true)]
 async fn proposals_of_a_leader_that_is_cut_off_resolve() {
-    let cluster = Cluster::of(3).await;
+    let cluster = MemoryGroup::of(3).await;
     let leader = cluster.leader().await;
     cluster.hub.isolate(leader);
     let lost = soon(cluster.node(leader).propose(command("lost"))).await.expect_err("no quorum");
@@ -108,7 +108,7 @@ async fn proposals_of_a_leader_that_is_cut_off_resolve() {
 
 #[tokio::test(start_paused = true)]
 async fn proposals_at_a_follower_survive_a_leader_loss_or_report_unknown() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = MemoryGroup::of(3).await;
     let follower = cluster.follower().await;
     let leader = cluster.leader().await;
     let node = cluster.node(follower).clone();
@@ -137,7 +137,7 @@ async fn proposals_at_a_follower_survive_a_leader_loss_or_report_unknown() {
 
 #[tokio::test(start_paused = true)]
 async fn a_shutdown_under_load_answers_everyone() {
-    let cluster = Cluster::of(3).await;
+    let cluster = MemoryGroup::of(3).await;
     let leader = cluster.leader().await;
     let node = cluster.node(leader).clone();
     let proposals: Vec<_> = (0..500)
@@ -166,7 +166,7 @@ async fn a_shutdown_under_load_answers_everyone() {
 
 #[tokio::test(start_paused = true)]
 async fn dropped_futures_leak_nothing() {
-    let cluster = Cluster::of(3).await;
+    let cluster = MemoryGroup::of(3).await;
     let leader = cluster.leader().await;
     let node = cluster.node(leader);
     cluster.hub.isolate(leader);
@@ -182,7 +182,7 @@ async fn dropped_futures_leak_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn dropping_the_last_handle_stops_the_node() {
-    let mut cluster = Cluster::of(1).await;
+    let mut cluster = MemoryGroup::of(1).await;
     let node = cluster.nodes[0].take().expect("it runs");
     let mut status = node.watch();
     let clone = node.clone();
@@ -198,7 +198,7 @@ async fn dropping_the_last_handle_stops_the_node() {
 
 #[tokio::test(start_paused = true)]
 async fn a_storage_that_fails_stops_the_node() {
-    let cluster = Cluster::of(3).await;
+    let cluster = MemoryGroup::of(3).await;
     let leader = cluster.leader().await;
     let node = cluster.node(leader);
     cluster.disks[leader as usize - 1].fail(StorageError::Full("no space is left".to_owned()));
@@ -217,7 +217,7 @@ async fn a_storage_that_fails_stops_the_node() {
 
 #[tokio::test(start_paused = true)]
 async fn a_state_machine_that_panics_stops_its_node() {
-    let cluster = Cluster::of(1).await;
+    let cluster = MemoryGroup::of(1).await;
     let node = cluster.node(1);
     let error = soon(node.propose(Bytes::from_static(POISON))).await.expect_err("it panics");
     assert_eq!(error, ProposeError::Stopped);
@@ -227,7 +227,7 @@ async fn a_state_machine_that_panics_stops_its_node() {
 
 #[tokio::test(start_paused = true)]
 async fn a_panic_in_a_read_propagates_to_its_caller() {
-    let cluster = Cluster::of(1).await;
+    let cluster = MemoryGroup::of(1).await;
     let node = cluster.node(1).clone();
     let reader = node.clone();
     let read = tokio::spawn(async move { reader.read(|_| -> () { panic!("mine") }).await });
@@ -237,7 +237,7 @@ async fn a_panic_in_a_read_propagates_to_its_caller() {
 
 #[tokio::test(start_paused = true)]
 async fn an_exceeded_limit_is_named_in_the_error() {
-    let cluster = Cluster::tuned(3, |config| {
+    let cluster = MemoryGroup::tuned(3, |config| {
         config.proposals_max = 4;
         config.reads_max = 2;
         config.command_bytes_max = 10;
@@ -273,7 +273,7 @@ async fn an_exceeded_limit_is_named_in_the_error() {
 
 #[tokio::test(start_paused = true)]
 async fn a_node_restarts_from_its_snapshot_and_a_laggard_gets_one() {
-    let mut cluster = Cluster::tuned(3, |config| {
+    let mut cluster = MemoryGroup::tuned(3, |config| {
         config.snapshot_after_bytes = 2_000;
         config.snapshot_keep_entries = 5;
         config.snapshot_chunk_bytes = 100;
@@ -301,7 +301,7 @@ async fn a_node_restarts_from_its_snapshot_and_a_laggard_gets_one() {
 
 #[tokio::test(start_paused = true)]
 async fn a_snapshot_that_cannot_be_restored_is_a_start_error() {
-    let mut cluster = Cluster::tuned(1, |config| config.snapshot_after_bytes = 100).await;
+    let mut cluster = MemoryGroup::tuned(1, |config| config.snapshot_after_bytes = 100).await;
     for i in 0..20 {
         soon(cluster.node(1).propose(command(format!("{i}")))).await.expect("committed");
     }
@@ -456,7 +456,7 @@ async fn a_read_that_panics_on_drop_stops_no_node() {
             panic!("a burr was dropped");
         }
     }
-    let cluster = Cluster::of(3).await;
+    let cluster = MemoryGroup::of(3).await;
     let leader = cluster.leader().await;
     let node = cluster.node(leader);
     // The closure is dropped unused when the read times out, and its result is dropped if the caller has gone.
@@ -559,7 +559,7 @@ async fn groups_share_a_transport() {
 
 #[tokio::test(start_paused = true)]
 async fn a_wrong_configuration_is_named() {
-    let mut cluster = Cluster::of(1).await;
+    let mut cluster = MemoryGroup::of(1).await;
     cluster.nodes[0].take().expect("it runs").shutdown().await;
     cluster.tune = |config| config.heartbeat_interval = Duration::ZERO;
     let error = cluster.start(1).await.expect_err("it can't work");

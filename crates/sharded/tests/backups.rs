@@ -8,7 +8,7 @@ use quorate_transport::Faults;
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
 
-use crate::cluster::{Cluster, scan};
+use crate::cluster::{ShardedCluster, scan};
 use crate::store::{Command, Newer, Store, UNMIGRATABLE, config, ms};
 
 fn administered(config: &mut Config) {
@@ -19,7 +19,7 @@ fn restoring(config: &mut Config) {
     (config.remote_admin, config.await_restore) = (true, true);
 }
 
-async fn back_up(cluster: &Cluster) -> (TempDir, PathBuf) {
+async fn back_up(cluster: &ShardedCluster) -> (TempDir, PathBuf) {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("backup");
     cluster.client.backup_to(&path).await.unwrap();
@@ -28,14 +28,14 @@ async fn back_up(cluster: &Cluster) -> (TempDir, PathBuf) {
 
 #[tokio::test(start_paused = true)]
 async fn five_nodes_are_restored_onto_three_and_a_repeat_overwrites_nothing() {
-    let old = Cluster::new(5, administered).await;
+    let old = ShardedCluster::new(5, administered).await;
     old.split(9).await;
     old.client.propose("03", Command::Pad(20_000)).await.unwrap();
     let ((_directory, path), mut expected) = (back_up(&old).await, scan(&old.client).await);
     drop(old);
     assert_eq!(verify_backup(&path), Ok(9));
 
-    let mut new = Cluster::stopped(3, restoring);
+    let mut new = ShardedCluster::stopped(3, restoring);
     new.start_all().await;
     assert!(matches!(new.client.propose("00", Command::Append(1)).await, Err(Error::Unavailable(_))));
     assert!(new.servers[&1].health().unwrap_err().to_string().contains("await_restore"));
@@ -56,7 +56,7 @@ async fn five_nodes_are_restored_onto_three_and_a_repeat_overwrites_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn a_backup_has_each_key_once_while_ranges_split_and_merge() {
-    let cluster = Cluster::new(3, administered).await;
+    let cluster = ShardedCluster::new(3, administered).await;
     cluster.split(8).await;
     cluster.set_faults(|faults| faults.delay = ms(10));
     let resize = async {
@@ -82,7 +82,7 @@ async fn a_backup_has_each_key_once_while_ranges_split_and_merge() {
 
 #[tokio::test(start_paused = true)]
 async fn mistakes_change_nothing() {
-    let (used, closed) = (Cluster::new(3, administered).await, Cluster::new(3, |_| {}).await);
+    let (used, closed) = (ShardedCluster::new(3, administered).await, ShardedCluster::new(3, |_| {}).await);
     used.client.propose("a", Command::Append(1)).await.unwrap();
     let ((directory, path), (_other_directory, other)) = (back_up(&used).await, back_up(&used).await);
     let (cut, bytes) = (directory.path().join("cut"), std::fs::read(&path).unwrap());
@@ -106,7 +106,7 @@ async fn mistakes_change_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn a_newer_program_migrates_a_backup_or_refuses_it_and_runs_on() {
-    let old = Cluster::new(3, administered).await;
+    let old = ShardedCluster::new(3, administered).await;
     old.split(3).await;
     let (_directory, sound) = back_up(&old).await;
     old.client.propose(UNMIGRATABLE, Command::Append(1)).await.unwrap();
@@ -114,7 +114,7 @@ async fn a_newer_program_migrates_a_backup_or_refuses_it_and_runs_on() {
     check_backup(&sound, |range: Newer| assert!(range.0.0.values().all(|slot| slot.version == 1))).unwrap();
     assert!(check_backup(&faulty, |_: Newer| {}).unwrap_err().to_string().contains("`migrate` panicked"));
     for path in [&sound, &faulty] {
-        let mut new = Cluster::stopped(0, |_| {});
+        let mut new = ShardedCluster::stopped(0, |_| {});
         let alone: fn(&mut Config) = |it| {
             (it.replicas, it.remote_admin, it.raft.seed) = (1, true, config(1, 1).raft.seed);
         };
@@ -136,16 +136,16 @@ async fn a_newer_program_migrates_a_backup_or_refuses_it_and_runs_on() {
 
 #[tokio::test(start_paused = true)]
 async fn a_newer_backup_leaves_the_cluster_free_for_one_that_exceeds_a_command() {
-    let old = Cluster::new(3, administered).await;
+    let old = ShardedCluster::new(3, administered).await;
     old.client.propose("key", Command::Pad(20_000)).await.unwrap();
-    let mut upgraded = Cluster::stopped(3, administered);
+    let mut upgraded = ShardedCluster::stopped(3, administered);
     let mut servers = Vec::new();
     for node in 1..=3 {
         servers.push(upgraded.start_as::<Newer>(node, administered).await.0);
     }
     servers[0].ready().await.unwrap();
     let (large, newer) = (back_up(&old).await, back_up(&upgraded).await);
-    let mut new = Cluster::stopped(3, |config| {
+    let mut new = ShardedCluster::stopped(3, |config| {
         restoring(config);
         (config.raft.command_bytes_max, config.page_bytes) = (32 << 10, 8 << 10);
     });
@@ -157,8 +157,8 @@ async fn a_newer_backup_leaves_the_cluster_free_for_one_that_exceeds_a_command()
 
 #[tokio::test(start_paused = true)]
 async fn a_cluster_serves_or_is_unhealthy_wherever_a_restore_is_cancelled() {
-    let (_directory, path) = back_up(&Cluster::new(3, administered).await).await;
-    let cluster = Cluster::new(3, administered).await;
+    let (_directory, path) = back_up(&ShardedCluster::new(3, administered).await).await;
+    let cluster = ShardedCluster::new(3, administered).await;
     cluster.set_faults(|faults| faults.delay = ms(20));
     let client = cluster.servers[&2].client();
     for millis in (10..).step_by(10) {
@@ -175,7 +175,7 @@ async fn a_cluster_serves_or_is_unhealthy_wherever_a_restore_is_cancelled() {
 
 #[tokio::test(start_paused = true)]
 async fn a_slow_download_outlasts_short_interruptions() {
-    let cluster = Cluster::new(3, administered).await;
+    let cluster = ShardedCluster::new(3, administered).await;
     cluster.client.propose("key", Command::Pad(100_000)).await.unwrap();
     let mut faults = Faults::default();
     faults.bandwidth = Some(40_000);
@@ -194,10 +194,10 @@ async fn a_slow_download_outlasts_short_interruptions() {
 
 #[tokio::test(start_paused = true)]
 async fn a_restore_onto_three_nodes_does_not_wait_for_one_that_is_down() {
-    let old = Cluster::new(3, administered).await;
+    let old = ShardedCluster::new(3, administered).await;
     old.split(4).await;
     let (_directory, path) = back_up(&old).await;
-    let mut new = Cluster::stopped(3, |config| {
+    let mut new = ShardedCluster::stopped(3, |config| {
         restoring(config);
         config.dead_after = ms(600_000);
     });

@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::store::{Command, Slot, Store, config, ms};
 
-pub(crate) struct Cluster {
+pub(crate) struct ShardedCluster {
     pub(crate) network: MemoryNetwork,
     pub(crate) servers: BTreeMap<u64, Server<Store>>,
     pub(crate) client: Client<Store>,
@@ -23,7 +23,7 @@ pub(crate) struct Cluster {
     starts: u64,
 }
 
-impl Cluster {
+impl ShardedCluster {
     pub(crate) async fn new(size: usize, adjust: fn(&mut Config)) -> Self {
         let mut cluster = Self::stopped(size, adjust);
         cluster.start_all().await;

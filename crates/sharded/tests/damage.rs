@@ -5,7 +5,7 @@ use quorate_sharded::{Event, Handle, Log, recovery};
 use quorate_wal::{Disk, SimulatedDisk};
 use tokio::time::sleep;
 
-use crate::cluster::{Cluster, scan, until_event};
+use crate::cluster::{ShardedCluster, scan, until_event};
 use crate::store::{Command, DISSENTERS, config, ms};
 
 fn healing(disk: &SimulatedDisk) -> Log<SimulatedDisk> {
@@ -26,7 +26,7 @@ fn corrupt(disk: &SimulatedDisk) {
 #[tokio::test(start_paused = true)]
 async fn a_corrupt_log_heals_while_it_runs_and_after_its_replicas_have_moved() {
     for (downtime, loses_file) in [(None, false), (None, true), (Some(0), false), (Some(10_000), false)] {
-        let mut cluster = Cluster::stopped(4, |config| config.raft.scrub_interval = Some(ms(2000)));
+        let mut cluster = ShardedCluster::stopped(4, |config| config.raft.scrub_interval = Some(ms(2000)));
         let disk = SimulatedDisk::new(1);
         cluster.logs.insert(2, healing(&disk));
         cluster.start_all().await;
@@ -63,7 +63,7 @@ async fn a_corrupt_log_heals_while_it_runs_and_after_its_replicas_have_moved() {
 
 #[tokio::test(start_paused = true)]
 async fn a_corrupt_log_cannot_rejoin_and_can_still_heal() {
-    let (mut cluster, disk) = (Cluster::stopped(3, |_| {}), SimulatedDisk::new(1));
+    let (mut cluster, disk) = (ShardedCluster::stopped(3, |_| {}), SimulatedDisk::new(1));
     cluster.logs.insert(2, healing(&disk));
     cluster.start_all().await;
     cluster.split(2).await;
@@ -80,7 +80,7 @@ async fn a_corrupt_log_cannot_rejoin_and_can_still_heal() {
 
 #[tokio::test(start_paused = true)]
 async fn a_replica_that_diverges_is_quarantined_and_rebuilt() {
-    let cluster = Cluster::new(3, |config| config.raft.quarantine = true).await;
+    let cluster = ShardedCluster::new(3, |config| config.raft.quarantine = true).await;
     cluster.split(2).await;
     let range = cluster.until(|status| status.ranges[1].leader.is_some()).await.ranges.remove(1);
     let leader = &cluster.servers[&range.leader.unwrap().get()];
@@ -102,7 +102,7 @@ async fn a_replica_that_diverges_is_quarantined_and_rebuilt() {
 
 #[tokio::test(start_paused = true)]
 async fn a_node_with_ranges_neither_forms_a_cluster_nor_joins_another() {
-    let mut old = Cluster::new(1, |config| config.replicas = 1).await;
+    let mut old = ShardedCluster::new(1, |config| config.replicas = 1).await;
     old.client.propose("a", Command::Append(1)).await.unwrap();
     old.kill(1).await;
     old.log(1).remove_group(crate::store::config(1, 1).first_group).unwrap();

@@ -4,7 +4,7 @@ use quorate_sharded::partition::Step;
 use quorate_sharded::{Config, Handle};
 use tokio::time::{sleep, timeout};
 
-use crate::cluster::{Cluster, scan};
+use crate::cluster::{ShardedCluster, scan};
 use crate::store::ms;
 
 fn trusting(config: &mut Config) {
@@ -16,7 +16,7 @@ fn trusting(config: &mut Config) {
 }
 
 /// Cuts the link between one of three nodes and the coordinator. Returns those two.
-async fn cut_off_from_coordinator(cluster: &Cluster) -> (u64, u64) {
+async fn cut_off_from_coordinator(cluster: &ShardedCluster) -> (u64, u64) {
     for (node, other) in [(1, 2), (1, 3), (2, 1)] {
         cluster.network.cut(node.into(), other.into());
         sleep(ms(1000)).await;
@@ -31,13 +31,13 @@ async fn cut_off_from_coordinator(cluster: &Cluster) -> (u64, u64) {
 
 #[tokio::test(start_paused = true)]
 async fn a_range_that_leaves_a_lagging_node_and_returns_gives_its_old_replica_no_vote() {
-    let mut cluster = Cluster::new(3, trusting).await;
+    let mut cluster = ShardedCluster::new(3, trusting).await;
     cluster.split(4).await;
     sleep(ms(2000)).await;
     let expected = scan(&cluster.client).await;
     let (lagging, coordinator) = cut_off_from_coordinator(&cluster).await;
     let (client, stored) = (cluster.servers[&coordinator].client(), cluster.log(lagging).groups());
-    let held = |cluster: &Cluster| {
+    let held = |cluster: &ShardedCluster| {
         let ranges = cluster.servers[&coordinator].status().ranges;
         ranges.iter().filter(|it| it.partition.replicas().contains(&lagging.into())).count()
     };

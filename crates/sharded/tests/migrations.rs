@@ -3,22 +3,22 @@
 use quorate_sharded::{Error, Handle, Server};
 use tokio::time::{sleep, timeout};
 
-use crate::cluster::{Cluster, scan};
+use crate::cluster::{ShardedCluster, scan};
 use crate::store::{Command, Newer, UNMIGRATABLE, ms};
 
-async fn upgrade(cluster: &mut Cluster, node: u64) -> Server<Newer> {
+async fn upgrade(cluster: &mut ShardedCluster, node: u64) -> Server<Newer> {
     cluster.kill(node).await;
     cluster.start_as(node, cluster.adjust).await.0
 }
 
-async fn versions(cluster: &Cluster) -> Vec<u32> {
+async fn versions(cluster: &ShardedCluster) -> Vec<u32> {
     scan(&cluster.client).await.into_values().map(|slot| slot.version).collect()
 }
 
 #[tokio::test(start_paused = true)]
 async fn each_key_is_migrated_once_when_the_operator_commits_the_version() {
     let mut cluster =
-        Cluster::new(3, |it| (it.remote_admin, it.raft.manual_version_commit) = (true, true)).await;
+        ShardedCluster::new(3, |it| (it.remote_admin, it.raft.manual_version_commit) = (true, true)).await;
     cluster.split(3).await;
     let mut upgraded = Vec::new();
     for node in 1..=3 {
@@ -40,7 +40,7 @@ async fn each_key_is_migrated_once_when_the_operator_commits_the_version() {
 
 #[tokio::test(start_paused = true)]
 async fn the_first_canary_reports_a_migration_that_panics_and_can_go_back() {
-    let mut cluster = Cluster::new(3, |config| config.remote_admin = true).await;
+    let mut cluster = ShardedCluster::new(3, |config| config.remote_admin = true).await;
     cluster.split(2).await;
     cluster.client.propose(UNMIGRATABLE, Command::Append(1)).await.unwrap();
     let canary = upgrade(&mut cluster, 2).await;
@@ -59,7 +59,7 @@ async fn the_first_canary_reports_a_migration_that_panics_and_can_go_back() {
 #[tokio::test(start_paused = true)]
 async fn a_range_that_fails_its_trial_holds_no_other_back_and_does_not_merge() {
     let mut cluster =
-        Cluster::new(3, |it| (it.remote_admin, it.raft.manual_version_commit) = (true, true)).await;
+        ShardedCluster::new(3, |it| (it.remote_admin, it.raft.manual_version_commit) = (true, true)).await;
     let keys = ["a", UNMIGRATABLE, "z"];
     for key in keys {
         cluster.client.propose(key, Command::Resize(400)).await.unwrap();
@@ -80,9 +80,10 @@ async fn a_range_that_fails_its_trial_holds_no_other_back_and_does_not_merge() {
 
 #[tokio::test(start_paused = true)]
 async fn an_abandoned_range_commits_no_version_before_the_operator() {
-    let mut cluster =
-        Cluster::new(3, |it| (it.remote_admin, it.replicas, it.raft.manual_version_commit) = (true, 1, true))
-            .await;
+    let mut cluster = ShardedCluster::new(3, |it| {
+        (it.remote_admin, it.replicas, it.raft.manual_version_commit) = (true, 1, true)
+    })
+    .await;
     sleep(ms(3000)).await;
     let range = cluster.until(|_| true).await.ranges.remove(0).partition;
     cluster.client.commit_version(0).await.unwrap();

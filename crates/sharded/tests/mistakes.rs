@@ -9,7 +9,7 @@ use quorate_sharded::{Client, Config, Context, Error, Event, Handle, Server, Sha
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use crate::cluster::{Cluster, until_event};
+use crate::cluster::{ShardedCluster, until_event};
 use crate::store::{Command, config, ms};
 
 /// Keys of 100 bytes each.
@@ -88,7 +88,7 @@ impl Shard for Faulty {
     }
 }
 
-async fn with_ten_keys(cluster: &mut Cluster) -> (Server<Faulty>, Client<Faulty>) {
+async fn with_ten_keys(cluster: &mut ShardedCluster) -> (Server<Faulty>, Client<Faulty>) {
     let server = cluster.start_as(1, |it| (it.replicas, it.raft.seed) = (1, config(1, 1).raft.seed)).await.0;
     let client = Client::connect(Arc::new(cluster.network.join(101.into())), "memory:1").unwrap();
     for key in 0..10 {
@@ -99,7 +99,7 @@ async fn with_ten_keys(cluster: &mut Cluster) -> (Server<Faulty>, Client<Faulty>
 
 async fn is_refused(mistake: usize) {
     MISTAKE.set(mistake);
-    let (server, client) = with_ten_keys(&mut Cluster::new(0, |_| {}).await).await;
+    let (server, client) = with_ten_keys(&mut ShardedCluster::new(0, |_| {}).await).await;
     let mut events = server.events();
     until_event(
         &mut events,
@@ -126,14 +126,14 @@ async fn a_split_that_would_lose_a_key_or_panic_is_refused() {
 #[tokio::test(start_paused = true)]
 async fn a_split_may_purge_dead_entries() {
     MISTAKE.set(PURGES);
-    let (server, _) = with_ten_keys(&mut Cluster::new(0, |_| {}).await).await;
+    let (server, _) = with_ten_keys(&mut ShardedCluster::new(0, |_| {}).await).await;
     sleep(ms(3000)).await;
     assert!(server.status().ranges.len() > 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_panic_in_required_version_or_in_the_colocation_rule_stops_no_server() {
-    let mut cluster = Cluster::new(0, |_| {}).await;
+    let mut cluster = ShardedCluster::new(0, |_| {}).await;
     let adjust = |it: &mut Config| {
         (it.replicas, it.raft.seed) = (1, config(1, 1).raft.seed);
         it.colocation = Some(|key| if MISTAKE.get() == RULES { panic!("as requested") } else { key });
@@ -150,7 +150,7 @@ async fn a_panic_in_required_version_or_in_the_colocation_rule_stops_no_server()
 
 #[tokio::test(start_paused = true)]
 async fn a_later_program_whose_merge_loses_keys_merges_nothing() {
-    let mut cluster = Cluster::new(0, |_| {}).await;
+    let mut cluster = ShardedCluster::new(0, |_| {}).await;
     let (server, _) = with_ten_keys(&mut cluster).await;
     sleep(ms(3000)).await;
     server.shutdown().await;
@@ -168,7 +168,7 @@ async fn a_later_program_whose_merge_loses_keys_merges_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn a_panic_in_apply_stops_only_its_range_also_after_restarts() {
-    let mut cluster = Cluster::new(3, |_| {}).await;
+    let mut cluster = ShardedCluster::new(3, |_| {}).await;
     cluster.split(3).await;
     let leader = cluster.until(|status| status.ranges[1].leader.is_some()).await.ranges[1].leader.unwrap();
     let mut events = cluster.servers[&leader.get()].events();

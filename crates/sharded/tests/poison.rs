@@ -5,13 +5,13 @@ use quorate_sharded::partition::PartitionId;
 use quorate_sharded::{Config, Error, Event, Handle, Server};
 use tokio::time::sleep;
 
-use crate::cluster::{Cluster, scan, until_event};
+use crate::cluster::{ShardedCluster, scan, until_event};
 use crate::recovery::{patient, until_repaired};
 use crate::store::{Command, Newer, OLD_POISON, POISON, ms};
 
 /// Three nodes with one range, whose leader is node 1. The first `upgraded` of them run the newer program.
-async fn three(upgraded: u64) -> (Cluster, Vec<Server<Newer>>) {
-    let (mut cluster, mut servers) = (Cluster::new(3, patient).await, Vec::new());
+async fn three(upgraded: u64) -> (ShardedCluster, Vec<Server<Newer>>) {
+    let (mut cluster, mut servers) = (ShardedCluster::new(3, patient).await, Vec::new());
     for node in 1..=upgraded {
         sleep(ms(3000)).await;
         cluster.kill(node).await;
@@ -25,7 +25,7 @@ async fn three(upgraded: u64) -> (Cluster, Vec<Server<Newer>>) {
 }
 
 /// Appends a value, and returns the range and the entry at which the watched node has panicked.
-async fn poison(cluster: &Cluster, mut events: Events<Event>, value: i64) -> (PartitionId, u64) {
+async fn poison(cluster: &ShardedCluster, mut events: Events<Event>, value: i64) -> (PartitionId, u64) {
     let _ = cluster.client.propose("key", Command::Append(value)).await;
     let failure = until_event(&mut events, |it| matches!(it, Event::ReplicaFailed { .. })).await;
     let Event::ReplicaFailed { range, cause, .. } = failure else { unreachable!() };
@@ -34,7 +34,7 @@ async fn poison(cluster: &Cluster, mut events: Events<Event>, value: i64) -> (Pa
     (range, String::from_iter(digits).parse().unwrap())
 }
 
-async fn history(cluster: &Cluster) -> Vec<i64> {
+async fn history(cluster: &ShardedCluster) -> Vec<i64> {
     scan(&cluster.client).await.remove("key").unwrap().history
 }
 
@@ -118,7 +118,7 @@ async fn the_other_copies_stay_until_a_recovered_range_has_replaced_them() {
 
 #[tokio::test(start_paused = true)]
 async fn a_new_replica_that_panics_gets_no_vote_and_another_node_takes_its_place() {
-    let (mut cluster, mut canaries) = (Cluster::new(3, holding).await, Vec::new());
+    let (mut cluster, mut canaries) = (ShardedCluster::new(3, holding).await, Vec::new());
     cluster.start(4).await;
     for node in 1..=3 {
         sleep(ms(3000)).await;

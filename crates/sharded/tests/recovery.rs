@@ -6,7 +6,7 @@ use quorate_sharded::recovery::{RecoveryError, RejoinError};
 use quorate_sharded::{Config, Error, Handle, NodeId, Server, Status, raft, recovery};
 use tokio::time::{sleep, timeout};
 
-use crate::cluster::{Cluster, scan};
+use crate::cluster::{ShardedCluster, scan};
 use crate::store::{Command, Newer, NewerCommand, config, ms};
 
 fn administered(config: &mut Config) {
@@ -18,8 +18,8 @@ pub(crate) fn patient(config: &mut Config) {
 }
 
 /// Five ranges on five voters of the metadata group.
-async fn five() -> (Cluster, Status) {
-    let cluster = Cluster::new(5, administered).await;
+async fn five() -> (ShardedCluster, Status) {
+    let cluster = ShardedCluster::new(5, administered).await;
     cluster.split(5).await;
     cluster.until(|status| status.nodes.iter().all(|node| node.replicas == 3)).await;
     sleep(ms(3000)).await;
@@ -32,7 +32,7 @@ fn nodes(status: &Status, range: usize) -> [u64; 3] {
 }
 
 /// Waits until each range has three replicas that vote.
-pub(crate) async fn until_repaired(cluster: &Cluster) {
+pub(crate) async fn until_repaired(cluster: &ShardedCluster) {
     let is_live = |node: &NodeId| cluster.servers.contains_key(&node.get());
     let client = cluster.servers.values().next().unwrap().client();
     let repaired = async {
@@ -77,7 +77,7 @@ async fn a_range_is_recovered_although_its_idle_leader_has_not_noticed_the_loss(
         patient(config);
         config.raft.sleep_after = Some(ms(80));
     };
-    let mut cluster = Cluster::new(5, sleepy).await;
+    let mut cluster = ShardedCluster::new(5, sleepy).await;
     sleep(ms(5000)).await;
     let range = cluster.until(|_| true).await.ranges.remove(0);
     let leader = range.leader.unwrap();
@@ -114,12 +114,12 @@ async fn a_range_without_a_copy_starts_empty_only_if_it_is_abandoned() {
 
 /// The holders of the only range run the newer program, so that no replica moves. The last misses a split. The others die once they have
 /// begun to split the new range, if `splits_again` is set.
-async fn missed_split(splits_again: bool) -> (Cluster, Server<Newer>) {
+async fn missed_split(splits_again: bool) -> (ShardedCluster, Server<Newer>) {
     let slow = |config: &mut Config| {
         patient(config);
         config.down_after = ms(5000);
     };
-    let (mut cluster, mut holders) = (Cluster::new(5, slow).await, Vec::new());
+    let (mut cluster, mut holders) = (ShardedCluster::new(5, slow).await, Vec::new());
     sleep(ms(4000)).await;
     let ids = nodes(&cluster.until(|status| status.fault_tolerance == 1).await, 0);
     for node in ids {
@@ -175,7 +175,7 @@ async fn a_copy_that_has_missed_a_split_recovers_both_ranges() {
 #[tokio::test(start_paused = true)]
 async fn all_ranges_serve_after_two_of_three_disks_are_lost() {
     for is_raft_used in [false, true] {
-        let mut cluster = Cluster::new(3, |_| {}).await;
+        let mut cluster = ShardedCluster::new(3, |_| {}).await;
         cluster.split(4).await;
         sleep(ms(500)).await;
         let (expected, config) = (scan(&cluster.client).await, config(2, 3));
@@ -227,7 +227,7 @@ async fn the_other_survivors_keep_their_ranges_when_the_metadata_is_recovered() 
 }
 
 /// Stops all nodes, and recovers the metadata from the first of the survivors.
-async fn recover_metadata(cluster: &mut Cluster, survivors: &[u64]) {
+async fn recover_metadata(cluster: &mut ShardedCluster, survivors: &[u64]) {
     let running = Vec::from_iter(cluster.servers.keys().copied());
     running.iter().for_each(|node| cluster.network.crash((*node).into()));
     for node in running {
@@ -244,7 +244,7 @@ async fn recover_metadata(cluster: &mut Cluster, survivors: &[u64]) {
 
 #[tokio::test(start_paused = true)]
 async fn a_second_recovery_prefers_the_recovered_group_to_a_spare_of_a_higher_term() {
-    let mut cluster = Cluster::new(3, patient).await;
+    let mut cluster = ShardedCluster::new(3, patient).await;
     cluster.client.propose("key", Command::Append(1)).await.unwrap();
     sleep(ms(3000)).await;
     cluster.kill(3).await;
@@ -267,7 +267,7 @@ async fn a_second_recovery_prefers_the_recovered_group_to_a_spare_of_a_higher_te
 #[tokio::test(start_paused = true)]
 async fn the_metadata_is_recovered_during_a_merge() {
     for wait in [150, 330, 500] {
-        let mut cluster = Cluster::new(3, patient).await;
+        let mut cluster = ShardedCluster::new(3, patient).await;
         cluster.split(2).await;
         sleep(ms(2000)).await;
         cluster.set_faults(|faults| faults.delay = ms(20));
@@ -284,7 +284,7 @@ async fn the_metadata_is_recovered_during_a_merge() {
 
 #[tokio::test(start_paused = true)]
 async fn a_recovery_from_a_canary_commits_no_version() {
-    let mut cluster = Cluster::new(5, patient).await;
+    let mut cluster = ShardedCluster::new(5, patient).await;
     sleep(ms(3000)).await;
     let status = cluster.until(|_| true).await;
     let [first, second, last] = nodes(&status, 0);
@@ -304,7 +304,7 @@ async fn a_recovery_from_a_canary_commits_no_version() {
 
 #[tokio::test(start_paused = true)]
 async fn survivors_outside_the_seed_find_each_other() {
-    let mut cluster = Cluster::new(3, administered).await;
+    let mut cluster = ShardedCluster::new(3, administered).await;
     cluster.start(4).await;
     cluster.start(5).await;
     cluster.split(5).await;
@@ -329,7 +329,7 @@ async fn survivors_outside_the_seed_find_each_other() {
 
 #[tokio::test(start_paused = true)]
 async fn a_node_keeps_the_ranges_that_the_recovered_metadata_lacks() {
-    let mut cluster = Cluster::new(3, |_| {}).await;
+    let mut cluster = ShardedCluster::new(3, |_| {}).await;
     cluster.start(4).await;
     sleep(ms(5000)).await;
     cluster.kill(4).await;
@@ -354,11 +354,11 @@ async fn a_node_keeps_the_ranges_that_the_recovered_metadata_lacks() {
 
 #[tokio::test(start_paused = true)]
 async fn a_node_keeps_its_ranges_in_another_cluster_with_its_name_and_ids() {
-    let mut own = Cluster::new(3, |_| {}).await;
+    let mut own = ShardedCluster::new(3, |_| {}).await;
     own.split(2).await;
     own.kill(3).await;
     recovery::force_rejoin(&config(3, 3), &own.log(3)).unwrap();
-    let mut other = Cluster::stopped(3, |_| {});
+    let mut other = ShardedCluster::stopped(3, |_| {});
     // As with real processes, the incarnations differ.
     drop(other.network.join(1.into()));
     other.start_all().await;
@@ -379,7 +379,7 @@ async fn a_node_keeps_its_ranges_in_another_cluster_with_its_name_and_ids() {
 #[tokio::test(start_paused = true)]
 async fn metadata_from_the_middle_of_a_recovery_does_not_repeat_it() {
     for has_served in [true, false] {
-        let mut cluster = Cluster::new(5, patient).await;
+        let mut cluster = ShardedCluster::new(5, patient).await;
         sleep(ms(3000)).await;
         let status = cluster.until(|_| true).await;
         let (own @ [first, second, last], range) = (nodes(&status, 0), status.ranges[0].partition.id());
@@ -451,7 +451,7 @@ async fn two_operators_recover_a_range_on_a_node_that_has_reserved_a_stop() {
 
 #[tokio::test(start_paused = true)]
 async fn a_range_is_abandoned_after_a_blocked_drain_of_its_nodes() {
-    let mut cluster = Cluster::new(7, patient).await;
+    let mut cluster = ShardedCluster::new(7, patient).await;
     sleep(ms(4000)).await;
     let status = cluster.until(|_| true).await;
     let (lost, range) = (nodes(&status, 0), status.ranges[0].partition.id());
@@ -471,7 +471,7 @@ async fn a_range_is_abandoned_after_a_blocked_drain_of_its_nodes() {
 
 #[tokio::test(start_paused = true)]
 async fn a_remote_client_gets_a_stale_status_without_a_majority_of_the_metadata() {
-    let mut cluster = Cluster::new(3, patient).await;
+    let mut cluster = ShardedCluster::new(3, patient).await;
     sleep(ms(3000)).await;
     assert!(!cluster.client.last_known_status().await.unwrap().is_stale);
     cluster.kill(2).await;
@@ -482,7 +482,8 @@ async fn a_remote_client_gets_a_stale_status_without_a_majority_of_the_metadata(
 
 #[tokio::test(start_paused = true)]
 async fn a_range_is_repaired_from_the_replica_that_a_move_was_removing() {
-    let mut cluster = Cluster::new(3, |config| (config.replicas, config.remote_admin) = (1, true)).await;
+    let mut cluster =
+        ShardedCluster::new(3, |config| (config.replicas, config.remote_admin) = (1, true)).await;
     cluster.client.propose("key", Command::Append(1)).await.unwrap();
     sleep(ms(3000)).await;
     let range = cluster.until(|_| true).await.ranges.remove(0).partition;

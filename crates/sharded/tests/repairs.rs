@@ -3,12 +3,12 @@
 use quorate_sharded::{Config, Error, Handle, NodeState, Status};
 use tokio::time::{sleep, timeout};
 
-use crate::cluster::Cluster;
+use crate::cluster::ShardedCluster;
 use crate::store::{Command, ms};
 
 /// Kills the last holder of the only range, and returns `delay` after the map lists its successor. The nodes are the holders and that
 /// successor.
-async fn repairing(replicas: u64, spares: u64, delay: u64) -> (Cluster, Vec<u64>, u64) {
+async fn repairing(replicas: u64, spares: u64, delay: u64) -> (ShardedCluster, Vec<u64>, u64) {
     let (mut cluster, holders) = formed(replicas, spares).await;
     cluster.kill(holders[holders.len() - 1]).await;
     let successor = successor(&cluster, &holders).await;
@@ -16,9 +16,9 @@ async fn repairing(replicas: u64, spares: u64, delay: u64) -> (Cluster, Vec<u64>
     (cluster, holders, successor)
 }
 
-async fn formed(replicas: u64, spares: u64) -> (Cluster, Vec<u64>) {
+async fn formed(replicas: u64, spares: u64) -> (ShardedCluster, Vec<u64>) {
     let adjust: fn(&mut Config) = if replicas == 4 { |config| config.replicas = 4 } else { |_| {} };
-    let mut cluster = Cluster::new(replicas as usize, adjust).await;
+    let mut cluster = ShardedCluster::new(replicas as usize, adjust).await;
     for node in replicas + 1..=replicas + spares {
         cluster.start(node).await;
     }
@@ -28,7 +28,7 @@ async fn formed(replicas: u64, spares: u64) -> (Cluster, Vec<u64>) {
     (cluster, status.ranges[0].partition.replicas().iter().map(|node| node.get()).collect())
 }
 
-async fn successor(cluster: &Cluster, holders: &[u64]) -> u64 {
+async fn successor(cluster: &ShardedCluster, holders: &[u64]) -> u64 {
     let listed = async {
         loop {
             let status = cluster.servers[&holders[0]].status();
@@ -41,7 +41,7 @@ async fn successor(cluster: &Cluster, holders: &[u64]) -> u64 {
     timeout(ms(60_000), listed).await.unwrap()
 }
 
-fn is_repaired(cluster: &Cluster, status: &Status) -> bool {
+fn is_repaired(cluster: &ShardedCluster, status: &Status) -> bool {
     status
         .ranges
         .iter()
@@ -79,7 +79,7 @@ async fn a_range_is_repaired_if_its_voters_have_a_majority_and_its_listed_nodes_
 }
 
 /// Without a recovery, and so that it survives the loss of `holder`.
-async fn assert_repaired(mut cluster: Cluster, holder: u64) {
+async fn assert_repaired(mut cluster: ShardedCluster, holder: u64) {
     cluster.client = cluster.servers[cluster.servers.keys().rfind(|node| **node != holder).unwrap()].client();
     sleep(ms(4000)).await;
     let status = cluster.client.status().await.unwrap();
@@ -166,7 +166,7 @@ async fn a_drain_is_blocked_if_the_majority_needs_a_node_that_the_coordinator_do
 }
 
 /// Restarts the holders and the first successor in turn, until the coordinator hears a node that they do not.
-async fn move_coordinator_off(cluster: &mut Cluster, holders: &[u64]) {
+async fn move_coordinator_off(cluster: &mut ShardedCluster, holders: &[u64]) {
     let nodes = [holders, &[4]].concat();
     for node in nodes.repeat(10) {
         nodes.iter().for_each(|node| cluster.network.cut((*node).into(), 7.into()));

@@ -4,12 +4,12 @@ use quorate_sharded::partition::Step;
 use quorate_sharded::{Handle, NodeState};
 use tokio::time::{sleep, timeout};
 
-use crate::cluster::{Cluster, scan};
+use crate::cluster::{ShardedCluster, scan};
 use crate::store::{Command, ms};
 
 #[tokio::test(start_paused = true)]
 async fn hosts_can_be_replaced_under_new_ids_as_soon_as_the_previous_is_ready() {
-    let mut cluster = Cluster::new(3, |config| config.dead_after = ms(20_000)).await;
+    let mut cluster = ShardedCluster::new(3, |config| config.dead_after = ms(20_000)).await;
     cluster.split(4).await;
     for (old, new) in [(2, 4), (3, 5)] {
         cluster.kill(old).await;
@@ -36,7 +36,7 @@ async fn hosts_can_be_replaced_under_new_ids_as_soon_as_the_previous_is_ready() 
 
 #[tokio::test(start_paused = true)]
 async fn the_time_until_a_node_is_dead_runs_on_under_other_coordinators() {
-    let mut cluster = Cluster::new(5, |config| config.dead_after = ms(20_000)).await;
+    let mut cluster = ShardedCluster::new(5, |config| config.dead_after = ms(20_000)).await;
     sleep(ms(3000)).await;
     cluster.kill(5).await;
     sleep(ms(15_000)).await;
@@ -51,7 +51,7 @@ async fn the_time_until_a_node_is_dead_runs_on_under_other_coordinators() {
 
 #[tokio::test(start_paused = true)]
 async fn a_status_is_stale_while_the_metadata_group_has_no_majority() {
-    let mut cluster = Cluster::new(3, |_| {}).await;
+    let mut cluster = ShardedCluster::new(3, |_| {}).await;
     assert!(!cluster.servers[&1].status().is_stale);
     cluster.kill(2).await;
     cluster.kill(3).await;
@@ -65,7 +65,7 @@ async fn a_status_is_stale_while_the_metadata_group_has_no_majority() {
 
 #[tokio::test(start_paused = true)]
 async fn a_node_that_restarts_without_a_metadata_majority_serves_its_ranges() {
-    let mut cluster = Cluster::new(5, |_| {}).await;
+    let mut cluster = ShardedCluster::new(5, |_| {}).await;
     cluster.split(5).await;
     let status = cluster.until(|status| status.nodes.iter().all(|node| node.replicas == 3)).await;
     sleep(ms(3000)).await;
@@ -83,7 +83,7 @@ async fn a_node_that_restarts_without_a_metadata_majority_serves_its_ranges() {
 
 #[tokio::test(start_paused = true)]
 async fn seed_hosts_that_are_drained_and_reinstalled_join() {
-    let mut cluster = Cluster::new(3, |config| config.raft.bootstrap_wait = ms(2500)).await;
+    let mut cluster = ShardedCluster::new(3, |config| config.raft.bootstrap_wait = ms(2500)).await;
     cluster.split(2).await;
     for node in 4..=6 {
         cluster.start(node).await;
@@ -106,7 +106,7 @@ async fn seed_hosts_that_are_drained_and_reinstalled_join() {
 #[tokio::test(start_paused = true)]
 async fn seed_hosts_that_are_lost_at_once_and_reinstalled_form_no_second_cluster() {
     for absence in [15_000, 15_500, 16_000] {
-        let mut cluster = Cluster::new(3, |config| config.raft.bootstrap_wait = ms(750)).await;
+        let mut cluster = ShardedCluster::new(3, |config| config.raft.bootstrap_wait = ms(750)).await;
         for node in 4..=6 {
             cluster.start(node).await;
         }
@@ -127,7 +127,7 @@ async fn seed_hosts_that_are_lost_at_once_and_reinstalled_form_no_second_cluster
 #[tokio::test(start_paused = true)]
 async fn both_halves_of_a_split_serve_after_a_restart_without_a_metadata_majority() {
     for wait in [160, 200, 230] {
-        let mut cluster = Cluster::new(7, |config| config.dead_after = ms(600_000)).await;
+        let mut cluster = ShardedCluster::new(7, |config| config.dead_after = ms(600_000)).await;
         sleep(ms(4000)).await;
         let kept = cluster.until(|_| true).await.ranges[0].partition.replicas()[..2].to_vec();
         cluster.set_faults(|faults| faults.delay = ms(20));
@@ -151,7 +151,7 @@ async fn both_halves_of_a_split_serve_after_a_restart_without_a_metadata_majorit
 
 #[tokio::test(start_paused = true)]
 async fn a_broken_link_to_a_new_replica_blocks_no_repair() {
-    let mut cluster = Cluster::new(5, |_| {}).await;
+    let mut cluster = ShardedCluster::new(5, |_| {}).await;
     cluster.split(6).await;
     cluster.until(|status| status.nodes.iter().all(|node| node.replicas >= 3)).await;
     cluster.set_faults(|faults| faults.delay = ms(5));

@@ -10,12 +10,12 @@ use quorate_sharded::{
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use crate::cluster::Cluster;
+use crate::cluster::ShardedCluster;
 use crate::store::{Command, Newer, NewerCommand, Store, config, ms};
 
 #[tokio::test(start_paused = true)]
 async fn new_nodes_get_their_share_of_replicas_and_leaders_in_their_zones() {
-    let mut cluster = Cluster::new(3, |config| {
+    let mut cluster = ShardedCluster::new(3, |config| {
         config.raft.seed.as_mut().unwrap().zone = Some((config.raft.node.get() % 3).to_string())
     })
     .await;
@@ -40,7 +40,7 @@ async fn new_nodes_get_their_share_of_replicas_and_leaders_in_their_zones() {
 
 #[tokio::test(start_paused = true)]
 async fn a_lost_range_is_named_and_repaired_once_one_of_its_nodes_returns() {
-    let mut cluster = Cluster::new(5, |_| {}).await;
+    let mut cluster = ShardedCluster::new(5, |_| {}).await;
     cluster.split(5).await;
     let status = cluster.until(|status| status.nodes.iter().all(|node| node.replicas == 3)).await;
     let [first, second, third] =
@@ -72,7 +72,7 @@ async fn a_lost_range_is_named_and_repaired_once_one_of_its_nodes_returns() {
 
 #[tokio::test(start_paused = true)]
 async fn a_range_that_split_beside_a_dead_node_gives_it_a_vote_when_it_returns() {
-    let mut cluster = Cluster::new(3, |_| {}).await;
+    let mut cluster = ShardedCluster::new(3, |_| {}).await;
     cluster.kill(3).await;
     cluster.split(2).await;
     cluster.start(3).await;
@@ -83,7 +83,7 @@ async fn a_range_that_split_beside_a_dead_node_gives_it_a_vote_when_it_returns()
 
 #[tokio::test(start_paused = true)]
 async fn each_disk_can_be_replaced_as_soon_as_the_previous_node_is_healthy() {
-    let mut cluster = Cluster::new(3, |_| {}).await;
+    let mut cluster = ShardedCluster::new(3, |_| {}).await;
     cluster.split(4).await;
     for node in [3, 2, 1] {
         sleep(ms(if node == 3 { 3000 } else { 0 })).await;
@@ -97,7 +97,7 @@ async fn each_disk_can_be_replaced_as_soon_as_the_previous_node_is_healthy() {
 
 #[tokio::test(start_paused = true)]
 async fn a_range_that_fell_asleep_without_a_node_wakes_when_that_returns_empty() {
-    let mut cluster = Cluster::new(3, |_| {}).await;
+    let mut cluster = ShardedCluster::new(3, |_| {}).await;
     sleep(ms(3000)).await;
     cluster.kill(3).await;
     sleep(ms(2000)).await;
@@ -107,7 +107,7 @@ async fn a_range_that_fell_asleep_without_a_node_wakes_when_that_returns_empty()
 
 #[tokio::test(start_paused = true)]
 async fn a_range_that_has_lost_most_of_its_disks_is_reported_and_blocks_a_drain() {
-    let mut cluster = Cluster::new(5, |_| {}).await;
+    let mut cluster = ShardedCluster::new(5, |_| {}).await;
     cluster.split(5).await;
     let status = cluster.until(|status| status.nodes.iter().all(|node| node.replicas == 3)).await;
     sleep(ms(3000)).await;
@@ -126,7 +126,7 @@ async fn a_range_that_has_lost_most_of_its_disks_is_reported_and_blocks_a_drain(
 
 #[tokio::test(start_paused = true)]
 async fn a_drain_that_lacks_nodes_says_so_and_goes_on_with_a_new_one() {
-    let mut cluster = Cluster::new(5, |_| {}).await;
+    let mut cluster = ShardedCluster::new(5, |_| {}).await;
     cluster.split(5).await;
     cluster.until(|status| status.nodes.iter().all(|node| node.replicas == 3)).await;
     let client = cluster.servers[&1].client();
@@ -145,7 +145,7 @@ async fn a_drain_that_lacks_nodes_says_so_and_goes_on_with_a_new_one() {
 
 #[tokio::test(start_paused = true)]
 async fn a_new_node_that_is_drained_at_once_gets_no_replica_from_an_earlier_plan() {
-    let mut cluster = Cluster::new(3, |config| {
+    let mut cluster = ShardedCluster::new(3, |config| {
         (config.executor.concurrency_max, config.executor.start_interval_min) = (1, ms(1000));
     })
     .await;
@@ -166,7 +166,7 @@ async fn a_new_node_that_is_drained_at_once_gets_no_replica_from_an_earlier_plan
 
 #[tokio::test(start_paused = true)]
 async fn load_splits_a_range_and_one_hot_key_is_reported() {
-    let cluster = Cluster::new(1, |config| {
+    let cluster = ShardedCluster::new(1, |config| {
         (config.replicas, config.hot_spots.split_load, config.hot_spots.merge_load) = (1, 50, 10);
     })
     .await;
@@ -189,7 +189,7 @@ async fn load_splits_a_range_and_one_hot_key_is_reported() {
 
 #[tokio::test(start_paused = true)]
 async fn more_clients_than_sessions_and_more_commands_than_turns_are_each_applied_once() {
-    let cluster = Cluster::new(1, |config| config.replicas = 1).await;
+    let cluster = ShardedCluster::new(1, |config| config.replicas = 1).await;
     let transport = Arc::new(cluster.network.join(101.into()));
     let once = async |_| {
         Client::<Store>::connect(transport.clone(), "memory:1")
@@ -211,7 +211,7 @@ async fn more_clients_than_sessions_and_more_commands_than_turns_are_each_applie
 
 #[tokio::test(start_paused = true)]
 async fn mistakes_get_errors_and_change_nothing() {
-    let mut cluster = Cluster::new(3, |_| {}).await;
+    let mut cluster = ShardedCluster::new(3, |_| {}).await;
     let local = cluster.servers[&1].client();
     let newer = Client::<Newer>::connect(Arc::new(cluster.network.join(101.into())), "memory:2").unwrap();
     for (result, cause) in [
@@ -245,7 +245,7 @@ async fn mistakes_get_errors_and_change_nothing() {
 #[tokio::test(start_paused = true)]
 async fn a_new_command_is_refused_until_a_rolling_upgrade_is_complete() {
     let (mut cluster, mut upgraded) =
-        (Cluster::new(3, |config| config.raft.snapshot_after_bytes = 500).await, Vec::new());
+        (ShardedCluster::new(3, |config| config.raft.snapshot_after_bytes = 500).await, Vec::new());
     cluster.split(2).await;
     let newer = Client::<Newer>::connect(Arc::new(cluster.network.join(101.into())), "memory:1").unwrap();
     for node in 1..=3 {
@@ -262,7 +262,7 @@ async fn a_new_command_is_refused_until_a_rolling_upgrade_is_complete() {
 
 #[tokio::test(start_paused = true)]
 async fn a_node_with_an_older_program_is_named_and_holds_up_no_repair() {
-    let (mut cluster, mut servers) = (Cluster::new(0, |_| {}).await, Vec::new());
+    let (mut cluster, mut servers) = (ShardedCluster::new(0, |_| {}).await, Vec::new());
     let seed: fn(&mut quorate_sharded::Config) = |it| it.raft.seed = config(1, 3).raft.seed;
     for node in 1..=3 {
         servers.push(cluster.start_as::<Newer>(node, seed).await.0);
@@ -292,7 +292,7 @@ impl raft::SerdeStateMachine for Counter {
 
 #[tokio::test(start_paused = true)]
 async fn another_raft_group_keeps_its_part_of_the_log_and_the_transport() {
-    let mut cluster = Cluster::new(0, |_| {}).await;
+    let mut cluster = ShardedCluster::new(0, |_| {}).await;
     for start in 1..=2 {
         let (server, transport) = cluster
             .start_as::<Store>(1, |config| {
@@ -355,7 +355,7 @@ async fn a_strict_shard_stops_instead_of_dropping_a_field() {
             self.0.iter().map(|(key, size)| (key, size.bytes))
         }
     }
-    let mut cluster = Cluster::new(3, |config| config.raft.snapshot_after_bytes = 500).await;
+    let mut cluster = ShardedCluster::new(3, |config| config.raft.snapshot_after_bytes = 500).await;
     for number in 0..20 {
         cluster.client.propose("a", Command::Append(number)).await.unwrap();
     }
@@ -401,7 +401,7 @@ async fn a_strict_shard_refuses_a_command_that_loses_a_field_in_the_log() {
             std::iter::empty::<(String, u64)>()
         }
     }
-    let mut cluster = Cluster::stopped(1, |_| {});
+    let mut cluster = ShardedCluster::stopped(1, |_| {});
     let server = cluster.start_as::<Sink>(1, |config| config.replicas = 1).await.0;
     server.ready().await.unwrap();
     let error = server.client().propose("a", Ambiguous::OldAdd { amount: 2 }).await.unwrap_err();

@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use quorate_sharded::{Config, Seed, Status};
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::{Cluster, scan};
+use crate::cluster::{ShardedCluster, scan};
 use crate::store::{Command, ms};
 
 /// The default timing. Sizes are those that the slots declare.
@@ -18,7 +18,7 @@ fn with_defaults(config: &mut Config) {
 }
 
 /// The longest wait of a command for `z` until the cluster has this many ranges.
-async fn longest_wait(cluster: &Cluster, ranges: usize) -> Duration {
+async fn longest_wait(cluster: &ShardedCluster, ranges: usize) -> Duration {
     let mut longest = Duration::ZERO;
     let write = async {
         loop {
@@ -34,7 +34,7 @@ async fn longest_wait(cluster: &Cluster, ranges: usize) -> Duration {
 
 #[tokio::test(start_paused = true)]
 async fn a_split_sends_no_data_and_blocks_its_keys_for_a_few_round_trips() {
-    let cluster = Cluster::new(3, with_defaults).await;
+    let cluster = ShardedCluster::new(3, with_defaults).await;
     cluster.client.propose("z", Command::Pad(100_000)).await.unwrap();
     sleep(ms(3000)).await;
     // One copy of the state would take 45 s.
@@ -52,7 +52,7 @@ async fn a_split_sends_no_data_and_blocks_its_keys_for_a_few_round_trips() {
 
 #[tokio::test(start_paused = true)]
 async fn a_merge_grows_its_pages_in_spite_of_long_round_trips() {
-    let cluster = Cluster::new(3, with_defaults).await;
+    let cluster = ShardedCluster::new(3, with_defaults).await;
     for key in ["a", "z"] {
         cluster.client.propose(key, Command::Resize(10 << 20)).await.unwrap();
     }
@@ -68,7 +68,7 @@ async fn a_merge_grows_its_pages_in_spite_of_long_round_trips() {
 
 #[tokio::test(start_paused = true)]
 async fn a_split_that_copies_finishes_on_a_link_that_is_too_slow_for_whole_pages() {
-    let cluster = Cluster::new(3, |config| {
+    let cluster = ShardedCluster::new(3, |config| {
         (config.hot_spots.split_bytes, config.hot_spots.merge_bytes) = (1 << 20, 0);
         config.raft.format_revision = 0;
     })
@@ -84,7 +84,7 @@ async fn a_split_that_copies_finishes_on_a_link_that_is_too_slow_for_whole_pages
 
 #[tokio::test(start_paused = true)]
 async fn busy_ranges_get_different_leaders_and_keep_them() {
-    let cluster = Cluster::new(3, |config| {
+    let cluster = ShardedCluster::new(3, |config| {
         (config.hot_spots.merge_load, config.hot_spots.window) = (10, ms(500));
     })
     .await;

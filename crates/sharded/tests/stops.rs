@@ -4,12 +4,12 @@ use futures_util::future::join_all;
 use quorate_sharded::handle::Replicated;
 use tokio::time::sleep;
 
-use crate::cluster::Cluster;
+use crate::cluster::ShardedCluster;
 use crate::store::{Command, ms};
 
 #[tokio::test(start_paused = true)]
 async fn a_range_forbids_a_stop_that_the_metadata_group_allows() {
-    let mut cluster = Cluster::new(5, |config| config.dead_after = ms(600_000)).await;
+    let mut cluster = ShardedCluster::new(5, |config| config.dead_after = ms(600_000)).await;
     let status = cluster.until(|status| status.fault_tolerance == 1).await;
     let holders = Vec::from_iter(status.ranges[0].partition.replicas().iter().map(|node| node.get()));
     cluster.kill(holders[0]).await;
@@ -23,7 +23,7 @@ async fn a_range_forbids_a_stop_that_the_metadata_group_allows() {
 
 #[tokio::test(start_paused = true)]
 async fn servers_that_all_try_to_stop_leave_each_range_its_majority() {
-    let cluster = Cluster::new(5, |config| config.dead_after = ms(600_000)).await;
+    let cluster = ShardedCluster::new(5, |config| config.dead_after = ms(600_000)).await;
     cluster.split(8).await;
     // The ranges fall asleep.
     sleep(ms(3000)).await;
@@ -37,7 +37,7 @@ async fn servers_that_all_try_to_stop_leave_each_range_its_majority() {
 
 #[tokio::test(start_paused = true)]
 async fn a_reserved_server_gets_its_new_replicas_afterwards() {
-    let cluster = Cluster::new(3, |_| {}).await;
+    let cluster = ShardedCluster::new(3, |_| {}).await;
     cluster.servers[&3].until_safe_to_stop(ms(10_000)).await.unwrap();
     cluster.servers[&3].reserve_stop(ms(5000)).await.unwrap();
     let began = tokio::time::Instant::now();

@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
-use crate::cluster::Cluster;
+use crate::cluster::ShardedCluster;
 use crate::store::{config, ms};
 
 /// A program of version `VERSION`, whose commands are of type `C`. Each key has 400 bytes.
@@ -96,12 +96,16 @@ impl<C: Write, const VERSION: u32> Shard for Program<C, VERSION> {
 pub(crate) type Old = Program<Set, 1>;
 pub(crate) type New = Program<SetIf, 2>;
 
-async fn start<S: Shard>(cluster: &mut Cluster, node: u64) -> Server<S> {
+async fn start<S: Shard>(cluster: &mut ShardedCluster, node: u64) -> Server<S> {
     let seeded: fn(&mut Config) = |it| it.raft.seed = config(1, 3).raft.seed;
     cluster.start_as(node, seeded).await.0
 }
 
-async fn restart<S: Shard>(cluster: &mut Cluster, node: u64, running: Server<impl Shard>) -> Server<S> {
+async fn restart<S: Shard>(
+    cluster: &mut ShardedCluster,
+    node: u64,
+    running: Server<impl Shard>,
+) -> Server<S> {
     running.shutdown().await;
     cluster.network.crash(node.into());
     let server = start(cluster, node).await;
@@ -109,7 +113,7 @@ async fn restart<S: Shard>(cluster: &mut Cluster, node: u64, running: Server<imp
     server
 }
 
-fn connect<S: Shard>(cluster: &Cluster) -> Client<S> {
+fn connect<S: Shard>(cluster: &ShardedCluster) -> Client<S> {
     Client::connect(Arc::new(cluster.network.join(101.into())), "memory:1").unwrap()
 }
 
@@ -127,7 +131,7 @@ async fn an_old_server_refuses_a_command_with_a_field_that_it_lacks() {
     async fn check<Theirs: Shard, Ours: Shard<Command = SetIf, Query = (), Answer = Option<u64>>>(
         cause: &str,
     ) {
-        let (mut cluster, mut servers) = (Cluster::new(0, |_| {}).await, Vec::new());
+        let (mut cluster, mut servers) = (ShardedCluster::new(0, |_| {}).await, Vec::new());
         for node in 1..=3 {
             servers.push(start::<Theirs>(&mut cluster, node).await);
         }
@@ -145,7 +149,7 @@ async fn an_old_server_refuses_a_command_with_a_field_that_it_lacks() {
 #[tokio::test(start_paused = true)]
 async fn ranges_that_split_beside_a_canary_keep_their_version_until_all_are_upgraded() {
     for is_rolled_back in [true, false] {
-        let (mut cluster, mut old) = (Cluster::new(0, |_| {}).await, Vec::new());
+        let (mut cluster, mut old) = (ShardedCluster::new(0, |_| {}).await, Vec::new());
         for node in 1..=4 {
             old.push(start::<Old>(&mut cluster, node).await);
         }
@@ -177,7 +181,7 @@ async fn ranges_that_split_beside_a_canary_keep_their_version_until_all_are_upgr
 
 #[tokio::test(start_paused = true)]
 async fn no_split_locks_out_a_dead_node_with_the_older_program() {
-    let (mut cluster, mut old) = (Cluster::new(0, |_| {}).await, Vec::new());
+    let (mut cluster, mut old) = (ShardedCluster::new(0, |_| {}).await, Vec::new());
     for node in 1..=3 {
         old.push(start::<Old>(&mut cluster, node).await);
     }

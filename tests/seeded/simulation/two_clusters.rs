@@ -45,7 +45,7 @@ fn clusters_stay_apart_and_safe_stops_cause_no_outage() {
         });
         let [first, second] = [(0, "production"), (1, "staging")].map(|(index, name)| {
             let id = if is_named { ClusterId::from_name(name).unwrap() } else { ClusterId::new(1) };
-            Cluster { index, id, rng: rng.fork(), pods: Vec::new(), shared: shared.clone() }.run()
+            Deployment { index, id, rng: rng.fork(), pods: Vec::new(), shared: shared.clone() }.run()
         });
         LocalSet::new().run_until(join(first, second)).await;
         shared.note(format!("{} connections to the other cluster", shared.subnet.foreign_dials()));
@@ -75,7 +75,7 @@ impl Shared {
 }
 
 /// Its index is also the only value that is written to it.
-struct Cluster {
+struct Deployment {
     index: usize,
     id: ClusterId,
     rng: Rng,
@@ -89,7 +89,7 @@ struct Pod {
     running: Option<(Arc<Endpoint>, JoinSet<()>)>,
 }
 
-impl Cluster {
+impl Deployment {
     async fn run(mut self) {
         (0..[3, 3, 3, 4][self.rng.index(4)]).for_each(|_| self.add_pod());
         self.publish();

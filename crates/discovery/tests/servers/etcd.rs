@@ -18,14 +18,14 @@ use tokio::sync::watch;
 use super::Process;
 use crate::support::{TTL, expect, expect_no_change, instance, until};
 
-struct Cluster {
+struct EtcdCluster {
     members: Vec<(SocketAddr, Option<Process>)>,
     proxy: Proxy,
     _ports: Vec<Port>,
     _directory: TempDir,
 }
 
-impl Cluster {
+impl EtcdCluster {
     async fn start(size: usize) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let program = std::env::var_os("QUORATE_ETCD").unwrap_or_else(|| "etcd".into());
@@ -68,7 +68,7 @@ impl Cluster {
 }
 
 #[async_trait]
-impl Harness for Cluster {
+impl Harness for EtcdCluster {
     async fn watcher(&mut self) -> Arc<dyn Provider> {
         Arc::new(Etcd::connect(&self.proxy.addresses).await.unwrap())
     }
@@ -160,13 +160,13 @@ impl Proxy {
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn conforms() {
-    assert_eq!(conformance::run(&mut Cluster::start(3).await).await.unwrap(), [""; 0]);
+    assert_eq!(conformance::run(&mut EtcdCluster::start(3).await).await.unwrap(), [""; 0]);
 }
 
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn one_dead_member_of_three_fails_no_call() {
-    let (cluster, dead) = (Cluster::start(1).await, Port::reserve());
+    let (cluster, dead) = (EtcdCluster::start(1).await, Port::reserve());
     let etcd = Etcd::connect([cluster.members[0].0, cluster.proxy.addresses[0], dead.address]).await.unwrap();
     let register = async |client: u32| {
         for _ in 0..80 {
@@ -179,7 +179,7 @@ async fn one_dead_member_of_three_fails_no_call() {
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn a_compaction_between_the_list_and_the_watch_resynchronises() {
-    let mut cluster = Cluster::start(1).await;
+    let mut cluster = EtcdCluster::start(1).await;
     let registrar = Discovery::new(cluster.direct().await);
     let old = registrar.register("s", instance("old"), TTL).await.unwrap();
     cluster.proxy.mode.send_replace(Mode::SilentAfter(1));
@@ -196,7 +196,7 @@ async fn a_compaction_between_the_list_and_the_watch_resynchronises() {
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn an_operators_edits_are_repaired_or_listed() {
-    let cluster = Cluster::start(1).await;
+    let cluster = EtcdCluster::start(1).await;
     let (discovery, mut raw) =
         (Discovery::new(cluster.direct().await.with_prefix("/p/")), cluster.raw(0).await);
     let mut watch = discovery.watch("s/1").unwrap();
@@ -229,7 +229,7 @@ async fn bad_endpoints_are_refused() {
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn a_watch_on_a_store_without_writes_reports_no_outage() {
-    let cluster = Cluster::start(1).await;
+    let cluster = EtcdCluster::start(1).await;
     cluster.compact().await;
     let mut watch = Discovery::new(cluster.direct().await).watch("s").unwrap();
     expect(&mut watch, &[]).await;
@@ -243,7 +243,7 @@ async fn a_watch_on_a_store_without_writes_reports_no_outage() {
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn a_service_beyond_grpcs_message_limit_is_listed_and_followed() {
-    let cluster = Cluster::start(1).await;
+    let cluster = EtcdCluster::start(1).await;
     let mut raw = cluster.raw(0).await;
     let value = format!(r#"{{"version":1,"address":"db:1","metadata":{{"k":"{}"}}}}"#, "v".repeat(4000));
     for batch in 0..11 {
@@ -260,7 +260,7 @@ async fn a_service_beyond_grpcs_message_limit_is_listed_and_followed() {
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn an_instance_that_was_edited_by_hand_can_leave_and_grpc_names_are_listed() {
-    let cluster = Cluster::start(1).await;
+    let cluster = EtcdCluster::start(1).await;
     let (etcd, mut raw) = (cluster.direct().await, cluster.raw(0).await);
     let (discovery, key) = (Discovery::new(etcd.clone()), "/quorate/services/s/a");
     let mut watch = discovery.watch("s").unwrap();

@@ -71,7 +71,7 @@ async fn serve(listen: &str) -> Result<(), Box<dyn std::error::Error>> {
 }
 
 /// The processes by the last byte of their address, each with a client.
-struct Cluster {
+struct SeededProcesses {
     dns: Dnsmasq,
     port: Port,
     processes: BTreeMap<u8, (Child, JoinHandle<Option<()>>, tempfile::TempDir)>,
@@ -85,7 +85,7 @@ struct Observed {
     voters: BTreeMap<u8, i64>,
 }
 
-impl Cluster {
+impl SeededProcesses {
     fn seed(&self) -> String {
         format!("db.test:{}", self.port.address.port())
     }
@@ -169,7 +169,7 @@ async fn processes_form_grow_and_replace_lost_nodes_without_an_operator() {
     println!("QUORATE_SEED={seed}");
     let mut rng = Rng::from_seed(seed);
     let (dns, port) = (Dnsmasq::start(&[]).await, Port::reserve());
-    let mut cluster = Cluster { dns, port, processes: BTreeMap::new(), observed: Arc::default() };
+    let mut cluster = SeededProcesses { dns, port, processes: BTreeMap::new(), observed: Arc::default() };
     let mut hosts = Vec::new();
     for mut new in [vec![2, 3, 4], vec![5, 6]] {
         hosts.extend(&new);

@@ -72,7 +72,7 @@ pub(crate) struct Host {
     starts: u64,
 }
 
-pub(crate) struct Cluster {
+pub(crate) struct SansIoCluster {
     pub(crate) now: Time,
     pub(crate) rng: Rng,
     pub(crate) hosts: BTreeMap<NodeId, Host>,
@@ -102,7 +102,7 @@ pub(crate) struct Cluster {
     pub(crate) sent_bytes: u64,
 }
 
-impl Cluster {
+impl SansIoCluster {
     pub(crate) fn new(nodes: u64, seed: u64, configure: fn(&mut Config)) -> Self {
         let view = View::new(3, (1..=nodes).map(|node| Member::new(NodeId::new(node))));
         Self::with_view(view, seed, configure)

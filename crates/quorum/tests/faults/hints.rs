@@ -8,11 +8,11 @@ use quorate_storage::Key;
 use quorate_test_support::warnings::Warnings;
 
 use super::*;
-use crate::cluster::{Cluster, LATEST, key, plain};
+use crate::cluster::{LATEST, SansIoCluster, key, plain};
 
 #[test]
 fn a_sloppy_write_skips_a_dead_fallback_node() {
-    let mut cluster = Cluster::new(5, 1, |config| {
+    let mut cluster = SansIoCluster::new(5, 1, |config| {
         plain(config);
         config.strategy = Box::new(|_: &Key, _: &[Member], _: usize, owners: &mut Vec<NodeId>| {
             owners.extend([1, 2, 3].map(NodeId::new));

@@ -5,7 +5,7 @@ use quorate_quorum::keyspace::Context;
 use quorate_quorum::protocol::Action;
 
 use super::*;
-use crate::cluster::{Cluster, LATEST, bytes, key, plain};
+use crate::cluster::{LATEST, SansIoCluster, bytes, key, plain};
 
 #[tokio::test(start_paused = true)]
 async fn the_later_of_two_writes_in_one_millisecond_wins() {
@@ -33,11 +33,11 @@ async fn the_later_of_two_writes_in_one_millisecond_wins() {
 #[test]
 fn a_write_does_not_return_after_it_was_read_and_replaced_in_the_same_millisecond() {
     let mut ties = 0;
-    for seed in Cluster::seeds(40) {
-        let (mut cluster, key) = (Cluster::new(3, seed, plain), key(LATEST, "k"));
+    for seed in SansIoCluster::seeds(40) {
+        let (mut cluster, key) = (SansIoCluster::new(3, seed, plain), key(LATEST, "k"));
         let put =
             |value| Action::Put { level: Level::ALL, value: Some(bytes(value)), context: Context::default() };
-        let read = |cluster: &mut Cluster| {
+        let read = |cluster: &mut SansIoCluster| {
             cluster.call(2, &key, Action::Read { level: Level::ALL }).unwrap().done.single()
         };
         for node in [1, 2] {

@@ -7,11 +7,11 @@ use quorate_quorum::keyspace::Context;
 use quorate_quorum::protocol::{Action, Input};
 use quorate_quorum::{Level, Start, wire};
 
-use crate::cluster::{Cluster, LATEST, key, plain};
+use crate::cluster::{LATEST, SansIoCluster, key, plain};
 
 /// The messages and bytes that an operation sends to two silent replicas in its five seconds.
 fn traffic(action: Action) -> (u64, u64) {
-    let mut cluster = Cluster::new(3, 1, plain);
+    let mut cluster = SansIoCluster::new(3, 1, plain);
     cluster.run_for(Duration::from_secs(1));
     cluster.cut = vec![(1, 2), (1, 3)];
     (cluster.sent, cluster.sent_bytes) = (0, 0);
@@ -43,7 +43,7 @@ struct Uplinks {
 }
 
 impl Uplinks {
-    fn run_until(&mut self, cluster: &mut Cluster, is_done: impl Fn(&Cluster) -> bool) {
+    fn run_until(&mut self, cluster: &mut SansIoCluster, is_done: impl Fn(&SansIoCluster) -> bool) {
         let limit = cluster.now + Duration::from_secs(300);
         while !is_done(cluster) {
             assert!(cluster.now < limit, "no progress");
@@ -80,9 +80,9 @@ impl Uplinks {
 #[cfg_attr(debug_assertions, ignore = "slow")]
 fn writes_reads_and_state_transfer_send_large_values_about_once_on_slow_links() {
     for bits_per_second in [10_000_000, 1_000_000] {
-        let mut cluster = Cluster::new(3, 1, plain);
+        let mut cluster = SansIoCluster::new(3, 1, plain);
         let mut links = Uplinks { bits_per_second, busy: [Time::ZERO; 5], queue: Vec::new() };
-        let mut run = |cluster: &mut Cluster, node, action: Action| {
+        let mut run = |cluster: &mut SansIoCluster, node, action: Action| {
             for name in 0..10 {
                 let key = key(LATEST, &name.to_string());
                 let id = cluster.submit_within(node, &key, action.clone(), None, Duration::from_secs(30));

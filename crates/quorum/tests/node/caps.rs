@@ -9,13 +9,13 @@ use quorate_quorum::{Config, Level, Member, Start};
 use quorate_storage::Key;
 
 use super::{put, read, values};
-use crate::cluster::{CONSENSUS, Cluster, LATEST, bytes, key, plain};
+use crate::cluster::{CONSENSUS, LATEST, SansIoCluster, bytes, key, plain};
 
 const GRACE: Duration = Duration::from_secs(60);
 const CAP: usize = 4;
 
-fn cluster() -> Cluster {
-    let mut cluster = Cluster::new(3, 1, |config: &mut Config| {
+fn cluster() -> SansIoCluster {
+    let mut cluster = SansIoCluster::new(3, 1, |config: &mut Config| {
         plain(config);
         (config.tombstones_after, config.hints.life, config.operation_max) = (GRACE, GRACE / 4, GRACE / 60);
         config.fill_bytes_max = 1024;
@@ -24,7 +24,7 @@ fn cluster() -> Cluster {
     cluster
 }
 
-fn lower_caps(cluster: &mut Cluster) {
+fn lower_caps(cluster: &mut SansIoCluster) {
     cluster.hosts.values_mut().flat_map(|host| &mut host.node).for_each(|node| node.lower_caps(CAP));
 }
 

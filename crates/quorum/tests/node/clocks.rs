@@ -10,18 +10,18 @@ use quorate_quorum::{Config, Level, Member, Start, View};
 use quorate_storage::Recovered;
 
 use super::{owners_of, put, read, values};
-use crate::cluster::{Cluster, LATEST, bytes, key, plain};
+use crate::cluster::{LATEST, SansIoCluster, bytes, key, plain};
 
-fn skew(cluster: &mut Cluster, node: u64, skew: Duration) {
+fn skew(cluster: &mut SansIoCluster, node: u64, skew: Duration) {
     cluster.skew.insert(NodeId::new(node), skew);
     cluster.tell_wall(NodeId::new(node));
 }
 
 #[test]
 fn timestamps_from_a_wrong_clock_hide_nothing_after_its_correction() {
-    for seed in Cluster::seeds(20) {
+    for seed in SansIoCluster::seeds(20) {
         println!("seed {seed}");
-        let mut cluster = Cluster::new(3, seed, plain);
+        let mut cluster = SansIoCluster::new(3, seed, plain);
         let (k, other) = (key(LATEST, "k"), key(LATEST, "other"));
         cluster.call(2, &k, put("old", Level::QUORUM)).expect("up");
         skew(&mut cluster, 1, Duration::from_secs(3600));
@@ -47,9 +47,9 @@ fn timestamps_from_a_wrong_clock_hide_nothing_after_its_correction() {
 /// The restart forgets the refusal, and the node's reserved timestamps are an hour ahead.
 #[test]
 fn a_node_whose_clock_was_wrong_when_it_stopped_soon_writes_again() {
-    for seed in Cluster::seeds(20) {
+    for seed in SansIoCluster::seeds(20) {
         println!("seed {seed}");
-        let mut cluster = Cluster::new(3, seed, plain);
+        let mut cluster = SansIoCluster::new(3, seed, plain);
         let (k, other) = (key(LATEST, "k"), key(LATEST, "other"));
         skew(&mut cluster, 1, Duration::from_secs(3600));
         cluster.call(1, &k, put("from the future", Level::QUORUM)).expect_err("it is refused");
@@ -68,7 +68,7 @@ fn a_node_whose_clock_was_wrong_when_it_stopped_soon_writes_again() {
 
 #[test]
 fn an_old_value_does_not_replace_a_corrupt_one_on_a_clock_that_was_set_back() {
-    let (mut cluster, k) = (Cluster::new(3, 1, plain), key(LATEST, "k"));
+    let (mut cluster, k) = (SansIoCluster::new(3, 1, plain), key(LATEST, "k"));
     (1..=3).for_each(|node| skew(&mut cluster, node, Duration::from_secs(3600)));
     cluster.call(1, &k, put("old", Level::ALL)).expect("up");
     cluster.sync_all();
@@ -118,7 +118,7 @@ fn no_configured_duration_panics_a_node() {
         |config| config.ask = AskFirst::Enough { hedge: Hedge::After(Duration::MAX) },
     ];
     for change in taken {
-        let mut cluster = Cluster::new(3, 1, |config| {
+        let mut cluster = SansIoCluster::new(3, 1, |config| {
             plain(config);
             config.repair = Repair::Blocking;
         });
@@ -142,9 +142,9 @@ fn no_configured_duration_panics_a_node() {
 /// The first write is on all replicas or on a quorum, and has the later timestamp.
 #[test]
 fn a_write_by_a_clock_that_is_behind_is_not_lost_to_an_earlier_one() {
-    for seed in Cluster::seeds(20) {
+    for seed in SansIoCluster::seeds(20) {
         println!("seed {seed}");
-        let mut cluster = Cluster::new(5, seed, plain);
+        let mut cluster = SansIoCluster::new(5, seed, plain);
         (1..=4).for_each(|node| skew(&mut cluster, node, Duration::from_millis(300)));
         // A coordinator that is a replica would have seen the first write.
         let keys: Vec<_> = (0..100).map(|at| key(LATEST, &format!("k{at}"))).collect();
@@ -165,9 +165,9 @@ fn a_write_by_a_clock_that_is_behind_is_not_lost_to_an_earlier_one() {
 /// A reader may have overwritten the write since, so it must not be repeated.
 #[test]
 fn a_delayed_write_loses_to_its_successor() {
-    for seed in Cluster::seeds(20) {
+    for seed in SansIoCluster::seeds(20) {
         println!("seed {seed}");
-        let mut cluster = Cluster::new(3, seed, plain);
+        let mut cluster = SansIoCluster::new(3, seed, plain);
         let k = key(LATEST, "k");
         cluster.cut = vec![(1, 3)];
         let first = cluster.submit(1, &k, put("first", Level::ALL), None);

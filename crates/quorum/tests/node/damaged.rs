@@ -9,10 +9,10 @@ use quorate_quorum::protocol::{Action, Ask, Body, CallId, Change, Input, Message
 use quorate_quorum::{Level, View};
 
 use super::{put, read, values};
-use crate::cluster::{CONSENSUS, Cluster, LATEST, REGISTER, bytes, key, plain};
+use crate::cluster::{CONSENSUS, LATEST, REGISTER, SansIoCluster, bytes, key, plain};
 
 /// Sends a message from node 3 to node 1.
-fn say(cluster: &mut Cluster, body: Body) {
+fn say(cluster: &mut SansIoCluster, body: Body) {
     let last = cluster.hosts[&NodeId::new(3)].sent.back().expect("it has said something").clone();
     let message = Message { body, ..last };
     cluster.input(NodeId::new(1), Input::Message { from: NodeId::new(3), message });
@@ -26,9 +26,9 @@ fn prepare(counter: u64) -> Body {
 
 #[test]
 fn a_huge_ballot_does_not_exhaust_the_counters() {
-    for seed in Cluster::seeds(10) {
+    for seed in SansIoCluster::seeds(10) {
         println!("seed {seed}");
-        let mut cluster = Cluster::new(3, seed, plain);
+        let mut cluster = SansIoCluster::new(3, seed, plain);
         cluster.call(1, &key(LATEST, "k"), put("v", Level::ALL)).expect("up");
         // The highest plausible counter is the Unix time in nanoseconds.
         let newest = 1_700_000_000_000_000_000;
@@ -49,7 +49,7 @@ fn a_huge_ballot_does_not_exhaust_the_counters() {
 
 #[test]
 fn a_view_of_an_impossible_epoch_is_refused() {
-    let mut cluster = Cluster::new(3, 5, plain);
+    let mut cluster = SansIoCluster::new(3, 5, plain);
     cluster.call(1, &key(LATEST, "k"), put("v", Level::ALL)).expect("up");
     for epoch in [1 << 30, View::EPOCH_MAX, u64::MAX] {
         let view = View { epoch, ..cluster.view.clone() };
@@ -66,7 +66,7 @@ fn a_view_of_an_impossible_epoch_is_refused() {
 fn a_wrong_store_id_causes_no_message_storm() {
     for generation in [1, 60_000, 1 << 20, 1 << 31, u32::MAX] {
         println!("generation {generation}");
-        let mut cluster = Cluster::new(3, 5, plain);
+        let mut cluster = SansIoCluster::new(3, 5, plain);
         let k = key(LATEST, "k");
         cluster.call(1, &k, put("v", Level::ALL)).expect("up");
         let stores = BTreeMap::from([(NodeId::new(2), (generation, StoreId::new(u128::MAX)))]);

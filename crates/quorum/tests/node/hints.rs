@@ -13,11 +13,11 @@ use quorate_quorum::protocol::{Action, Done, Input};
 use quorate_quorum::{Level, Start};
 
 use super::{owners_of, put, read, values};
-use crate::cluster::{CAUSAL, Cluster, LATEST, REGISTER, bytes, key, plain};
+use crate::cluster::{CAUSAL, LATEST, REGISTER, SansIoCluster, bytes, key, plain};
 
 #[test]
 fn a_hint_never_counts_to_a_strict_level() {
-    let mut cluster = Cluster::new(5, 6, |config| {
+    let mut cluster = SansIoCluster::new(5, 6, |config| {
         plain(config);
         config.hand_off = HandOff::After(Duration::from_millis(200));
     });
@@ -51,8 +51,8 @@ fn a_hint_never_counts_to_a_strict_level() {
 /// Each replica contributes one node: itself on its own host, or a fallback node.
 #[test]
 fn a_sloppy_write_that_too_few_nodes_can_take_is_refused_at_once() {
-    let mut cluster = Cluster::new(5, 6, plain);
-    let put = |cluster: &mut Cluster, keyspace, nodes, suspects: &[u64]| {
+    let mut cluster = SansIoCluster::new(5, 6, plain);
+    let put = |cluster: &mut SansIoCluster, keyspace, nodes, suspects: &[u64]| {
         for node in 2..=5 {
             let suspected = suspects.contains(&node);
             cluster.input(NodeId::new(1), Input::Suspicion { node: NodeId::new(node), suspected });
@@ -78,7 +78,7 @@ fn a_sloppy_write_that_too_few_nodes_can_take_is_refused_at_once() {
 
 #[test]
 fn an_owner_that_was_down_gets_a_hint() {
-    let mut cluster = Cluster::new(3, 6, |config| {
+    let mut cluster = SansIoCluster::new(3, 6, |config| {
         plain(config);
         config.hand_off = HandOff::After(Duration::from_millis(200));
     });
@@ -101,7 +101,7 @@ fn an_owner_that_was_down_gets_a_hint() {
 
 #[test]
 fn a_hint_for_a_removed_node_goes_to_the_current_replicas() {
-    let mut cluster = Cluster::new(3, 6, |config| {
+    let mut cluster = SansIoCluster::new(3, 6, |config| {
         plain(config);
         config.hand_off = HandOff::After(Duration::from_millis(200));
     });
@@ -121,7 +121,7 @@ fn a_hint_for_a_removed_node_goes_to_the_current_replicas() {
 /// As in an upgrade, node by node, to a configuration with another keyspace.
 #[test]
 fn an_owner_that_does_not_know_a_keyspace_refuses_its_hints_and_takes_others() {
-    let mut cluster = Cluster::new(3, 6, |config| {
+    let mut cluster = SansIoCluster::new(3, 6, |config| {
         plain(config);
         config.hand_off = HandOff::After(Duration::from_millis(200));
         if config.node == NodeId::new(3) {

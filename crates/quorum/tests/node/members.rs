@@ -9,13 +9,13 @@ use quorate_quorum::status::Event;
 use quorate_quorum::{Level, Member, Start, wire};
 
 use super::{put, read, values};
-use crate::cluster::{CAUSAL, CONSENSUS, Cluster, LATEST, REGISTER, bytes, key, plain};
+use crate::cluster::{CAUSAL, CONSENSUS, LATEST, REGISTER, SansIoCluster, bytes, key, plain};
 
 #[test]
 fn a_restarted_node_keeps_what_it_has_acknowledged() {
-    for seed in Cluster::seeds(20) {
+    for seed in SansIoCluster::seeds(20) {
         println!("seed {seed}");
-        let mut cluster = Cluster::new(3, seed, plain);
+        let mut cluster = SansIoCluster::new(3, seed, plain);
         let keys = [key(CAUSAL, "a"), key(LATEST, "b")];
         for key in &keys {
             cluster.call(1, key, put("kept", Level::ALL)).expect("up");
@@ -43,9 +43,9 @@ fn a_restarted_node_keeps_what_it_has_acknowledged() {
 
 #[test]
 fn a_wiped_node_does_not_count_until_it_has_caught_up() {
-    for seed in Cluster::seeds(20) {
+    for seed in SansIoCluster::seeds(20) {
         println!("seed {seed}");
-        let mut cluster = Cluster::new(3, seed, plain);
+        let mut cluster = SansIoCluster::new(3, seed, plain);
         let all = [key(CAUSAL, "a"), key(LATEST, "b")];
         cluster.run(100);
         cluster.crash(3);
@@ -85,9 +85,9 @@ fn a_wiped_node_does_not_count_until_it_has_caught_up() {
 
 #[test]
 fn a_change_of_all_members_loses_nothing() {
-    for seed in Cluster::seeds(10) {
+    for seed in SansIoCluster::seeds(10) {
         println!("seed {seed}");
-        let mut cluster = Cluster::new(3, seed, plain);
+        let mut cluster = SansIoCluster::new(3, seed, plain);
         for at in 0..20 {
             cluster.call(1, &key(LATEST, &format!("k{at}")), put("kept", Level::QUORUM)).expect("up");
             let set = Action::Change(Change::Set(Some(bytes("kept"))));
@@ -133,9 +133,9 @@ fn a_change_of_all_members_loses_nothing() {
 
 #[test]
 fn a_change_keeps_what_only_one_live_owner_has() {
-    for seed in Cluster::seeds(10) {
+    for seed in SansIoCluster::seeds(10) {
         println!("seed {seed}");
-        let mut cluster = Cluster::new(3, seed, plain);
+        let mut cluster = SansIoCluster::new(3, seed, plain);
         let holder = seed % 3 + 1;
         cluster.cut = (1..=3).filter(|node| *node != holder).map(|node| (node, holder)).collect();
         let all = [key(CAUSAL, "a"), key(LATEST, "b")];
@@ -163,7 +163,7 @@ fn a_change_keeps_what_only_one_live_owner_has() {
 
 #[test]
 fn an_outdated_coordinator_learns_the_new_view() {
-    let mut cluster = Cluster::new(4, 4, plain);
+    let mut cluster = SansIoCluster::new(4, 4, plain);
     cluster.run(200);
     let next = cluster.view.joint((1..=3).map(|node| Member::new(NodeId::new(node))));
     for node in 1..=3 {
@@ -176,11 +176,11 @@ fn an_outdated_coordinator_learns_the_new_view() {
 
 #[test]
 fn a_returning_former_member_catches_up_first() {
-    for seed in Cluster::seeds(10) {
+    for seed in SansIoCluster::seeds(10) {
         println!("seed {seed}");
-        let mut cluster = Cluster::new(3, seed, plain);
+        let mut cluster = SansIoCluster::new(3, seed, plain);
         let member = |node| Member::new(NodeId::new(node));
-        let pass = |cluster: &mut Cluster, view: quorate_quorum::View| {
+        let pass = |cluster: &mut SansIoCluster, view: quorate_quorum::View| {
             cluster.view = view.clone();
             for node in 1..=3 {
                 cluster.input(NodeId::new(node), Input::View(view.clone()));
@@ -205,7 +205,7 @@ fn a_returning_former_member_catches_up_first() {
 
 #[test]
 fn a_write_that_waits_for_the_disk_while_its_key_goes_to_others_leaves_no_copy() {
-    let mut cluster = Cluster::new(3, 1, plain);
+    let mut cluster = SansIoCluster::new(3, 1, plain);
     let key = key(LATEST, "k");
     cluster.stalled = Some((NodeId::new(3), Vec::new()));
     cluster.call(1, &key, put("v", Level::QUORUM)).expect("two answer");
@@ -223,8 +223,9 @@ fn a_write_that_waits_for_the_disk_while_its_key_goes_to_others_leaves_no_copy()
 
 #[test]
 fn a_view_that_shares_no_owners_with_the_last_one_is_refused() {
-    let mut cluster = Cluster::new(3, 1, plain);
-    let refused = |cluster: &Cluster| cluster.has_event(1, |event| matches!(event, Event::Refused { .. }));
+    let mut cluster = SansIoCluster::new(3, 1, plain);
+    let refused =
+        |cluster: &SansIoCluster| cluster.has_event(1, |event| matches!(event, Event::Refused { .. }));
     let mut wrong = cluster.view.complete();
     wrong.members = (2..=5).map(|node| Member::new(NodeId::new(node))).collect();
     cluster.input(NodeId::new(1), Input::View(wrong));
@@ -236,11 +237,12 @@ fn a_view_that_shares_no_owners_with_the_last_one_is_refused() {
 
 #[test]
 fn state_transfer_sends_only_durable_records() {
-    let mut cluster = Cluster::new(3, 1, plain);
+    let mut cluster = SansIoCluster::new(3, 1, plain);
     cluster.run_for(Duration::from_secs(1));
     let key = key(CAUSAL, "k");
-    let status =
-        |cluster: &Cluster, node| cluster.hosts[&NodeId::new(node)].node.as_ref().expect("it is up").status();
+    let status = |cluster: &SansIoCluster, node| {
+        cluster.hosts[&NodeId::new(node)].node.as_ref().expect("it is up").status()
+    };
     cluster.submit(1, &key, put("v", Level::ONE), None);
     assert!(cluster.record(1, &key).is_some(), "written, and not durable");
     let body = Body::Pull { fill: 9, keyspace: CAUSAL, from: Bytes::new(), bytes_max: 4096 };
@@ -249,7 +251,7 @@ fn state_transfer_sends_only_durable_records() {
         NodeId::new(1),
         Input::Message { from: NodeId::new(2), message: Message { store, epoch, body } },
     );
-    let is_sent = |cluster: &Cluster| {
+    let is_sent = |cluster: &SansIoCluster| {
         cluster.mail.iter().any(|(_, _, bytes)| {
             let body = wire::decode(bytes.clone()).expect("what was sent").body;
             matches!(&body, Body::Pulled { records, .. } if !records.is_empty())
@@ -266,7 +268,7 @@ fn state_transfer_sends_only_durable_records() {
 
 #[test]
 fn two_nodes_that_have_lost_their_storage_wait_until_the_loss_is_accepted() {
-    let mut cluster = Cluster::new(3, 4, plain);
+    let mut cluster = SansIoCluster::new(3, 4, plain);
     let key = key(LATEST, "k");
     cluster.call(1, &key, put("kept", Level::ALL)).expect("up");
     for node in [2, 3] {
@@ -275,7 +277,7 @@ fn two_nodes_that_have_lost_their_storage_wait_until_the_loss_is_accepted() {
     }
     cluster.run_for(Duration::from_secs(5));
     let status =
-        |cluster: &Cluster, node| cluster.hosts[&NodeId::new(node)].node.as_ref().expect("up").status();
+        |cluster: &SansIoCluster, node| cluster.hosts[&NodeId::new(node)].node.as_ref().expect("up").status();
     assert!(!status(&cluster, 2).is_full && !status(&cluster, 3).is_full);
     assert_eq!(status(&cluster, 2).lacks, [NodeId::new(3)]);
     cluster.input(NodeId::new(2), Input::Forsake(NodeId::new(3)));

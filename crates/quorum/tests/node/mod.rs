@@ -16,7 +16,7 @@ use quorate_quorum::error::Error;
 use quorate_quorum::keyspace::Context;
 use quorate_quorum::protocol::{Action, Done, Success};
 
-use crate::cluster::{Cluster, bytes};
+use crate::cluster::{SansIoCluster, bytes};
 
 fn put(value: &str, level: Level) -> Action {
     Action::Put { level, value: Some(bytes(value)), context: Context::default() }
@@ -38,7 +38,7 @@ fn put_after(value: &str, context: Context) -> Action {
 }
 
 /// The replicas in preference order.
-fn owners_of(cluster: &Cluster, key: &quorate_storage::Key) -> Vec<u64> {
+fn owners_of(cluster: &SansIoCluster, key: &quorate_storage::Key) -> Vec<u64> {
     use quorate_quorum::view::{Strategy, ZonedRendezvous};
     let mut owners = Vec::new();
     ZonedRendezvous.place(key, &cluster.view.members, 3, &mut owners);

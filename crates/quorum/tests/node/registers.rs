@@ -8,11 +8,11 @@ use quorate_quorum::protocol::{Action, Answer, Ask, Body, Change, Done, Input, M
 use quorate_quorum::{Member, Start, wire};
 
 use super::owners_of;
-use crate::cluster::{CONSENSUS, Cluster, REGISTER, bytes, key, plain};
+use crate::cluster::{CONSENSUS, REGISTER, SansIoCluster, bytes, key, plain};
 
 #[test]
 fn a_register_is_read_in_one_round_if_all_agree() {
-    let mut cluster = Cluster::new(3, 2, plain);
+    let mut cluster = SansIoCluster::new(3, 2, plain);
     cluster.run(100);
     let key = key(REGISTER, "r");
     cluster.call(1, &key, Action::WriteRegister { value: Some(bytes("x")) }).expect("up");
@@ -25,7 +25,7 @@ fn a_register_is_read_in_one_round_if_all_agree() {
 
 #[test]
 fn one_proposer_needs_one_round_a_change() {
-    let mut cluster = Cluster::new(3, 2, plain);
+    let mut cluster = SansIoCluster::new(3, 2, plain);
     let key = key(CONSENSUS, "c");
     let set = |text: &str| Action::Change(Change::Set(Some(bytes(text))));
     cluster.call(1, &key, set("a")).expect("up");
@@ -43,7 +43,7 @@ fn one_proposer_needs_one_round_a_change() {
 
 #[test]
 fn compare_and_set_compares() {
-    let mut cluster = Cluster::new(3, 2, plain);
+    let mut cluster = SansIoCluster::new(3, 2, plain);
     let key = key(CONSENSUS, "c");
     let cas = |expected: Option<&str>, new: &str| {
         Action::Change(Change::CompareAndSet { expected: expected.map(bytes), new: Some(bytes(new)) })
@@ -60,9 +60,9 @@ fn compare_and_set_compares() {
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
 fn increments_by_compare_and_set_are_exact_under_loss_and_contention() {
-    for seed in Cluster::seeds(40) {
+    for seed in SansIoCluster::seeds(40) {
         println!("seed {seed}");
-        let mut cluster = Cluster::new(3, seed, plain);
+        let mut cluster = SansIoCluster::new(3, seed, plain);
         (cluster.loss, cluster.double) = (50_000, 50_000);
         let key = key(CONSENSUS, "n");
         let number = |value: &Option<Bytes>| -> u64 {
@@ -121,9 +121,9 @@ fn increments_by_compare_and_set_are_exact_under_loss_and_contention() {
 
 #[test]
 fn a_deleted_consensus_register_leaves_no_record_and_does_not_come_back() {
-    for seed in Cluster::seeds(20) {
+    for seed in SansIoCluster::seeds(20) {
         println!("seed {seed}");
-        let mut cluster = Cluster::new(3, seed, plain);
+        let mut cluster = SansIoCluster::new(3, seed, plain);
         let key = key(CONSENSUS, "c");
         let change = |change| Action::Change(change);
         cluster.call(1, &key, change(Change::Set(Some(bytes("a"))))).expect("up");
@@ -147,7 +147,7 @@ fn a_deleted_consensus_register_leaves_no_record_and_does_not_come_back() {
 #[test]
 fn a_deleted_consensus_register_leaves_no_record_with_one_or_two_owners() {
     for nodes in 1..=2 {
-        let mut cluster = Cluster::new(nodes, 1, plain);
+        let mut cluster = SansIoCluster::new(nodes, 1, plain);
         let key = key(CONSENSUS, "c");
         for value in [Some(bytes("a")), None] {
             cluster.call(1, &key, Action::Change(Change::Set(value))).expect("up");
@@ -162,9 +162,9 @@ fn a_deleted_consensus_register_leaves_no_record_with_one_or_two_owners() {
 /// The proposer learns the outcome only after the register was deleted and has moved to other replicas.
 #[test]
 fn a_compare_and_set_takes_effect_once_despite_later_changes() {
-    for seed in Cluster::seeds(10) {
+    for seed in SansIoCluster::seeds(10) {
         println!("seed {seed}");
-        let mut cluster = Cluster::new(4, seed, plain);
+        let mut cluster = SansIoCluster::new(4, seed, plain);
         cluster.run(200);
         let mut keys = (0..).map(|at| key(CONSENSUS, &format!("c{at}")));
         let key = keys.find(|key| !owners_of(&cluster, key).contains(&4)).expect("one in four");
@@ -173,7 +173,7 @@ fn a_compare_and_set_takes_effect_once_despite_later_changes() {
             Action::Change(Change::CompareAndSet { expected, new })
         };
         let id = cluster.submit_within(4, &key, change(None, Some("x")), None, Duration::from_secs(25));
-        let has_x = |cluster: &Cluster, node| {
+        let has_x = |cluster: &SansIoCluster, node| {
             cluster.record(node, &key).is_some_and(|record| record.windows(2).any(|part| part == [1, b'x']))
         };
         while (1..=3).filter(|node| has_x(&cluster, *node)).count() < 2 {
@@ -203,9 +203,9 @@ fn a_compare_and_set_takes_effect_once_despite_later_changes() {
 
 #[test]
 fn a_change_after_a_deletion_by_the_same_node_is_done() {
-    for seed in Cluster::seeds(20) {
+    for seed in SansIoCluster::seeds(20) {
         println!("seed {seed}");
-        let mut cluster = Cluster::new(3, seed, plain);
+        let mut cluster = SansIoCluster::new(3, seed, plain);
         let key = key(CONSENSUS, "c");
         for text in ["a", "b"] {
             let set = |value| Action::Change(Change::Set(value));
@@ -221,7 +221,7 @@ fn a_change_after_a_deletion_by_the_same_node_is_done() {
 /// Anti-entropy delivers the accepted value without the ballot that was promised with it.
 #[test]
 fn a_repeated_accept_still_promises_the_next_ballot() {
-    let mut cluster = Cluster::new(3, 2, plain);
+    let mut cluster = SansIoCluster::new(3, 2, plain);
     cluster.run_for(Duration::from_secs(1));
     let key = key(CONSENSUS, "c");
     cluster.submit(1, &key, Action::Change(Change::Set(Some(bytes("a")))), None);

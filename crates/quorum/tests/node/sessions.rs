@@ -10,13 +10,13 @@ use quorate_quorum::protocol::Action;
 use quorate_quorum::session::Token;
 
 use super::{owners_of, put, read, values};
-use crate::cluster::{CAUSAL, Cluster, LATEST, bytes, key, plain};
+use crate::cluster::{CAUSAL, LATEST, SansIoCluster, bytes, key, plain};
 
 #[test]
 fn a_session_reads_its_writes_at_level_one_from_any_node() {
-    for seed in Cluster::seeds(30) {
+    for seed in SansIoCluster::seeds(30) {
         println!("seed {seed}");
-        let mut cluster = Cluster::new(3, seed, |config| {
+        let mut cluster = SansIoCluster::new(3, seed, |config| {
             plain(config);
             config.ask = AskFirst::Enough { hedge: Hedge::After(Duration::from_millis(5)) };
         });
@@ -37,9 +37,9 @@ fn a_session_reads_its_writes_at_level_one_from_any_node() {
 
 #[test]
 fn effects_are_not_seen_without_their_causes() {
-    for seed in Cluster::seeds(30) {
+    for seed in SansIoCluster::seeds(30) {
         println!("seed {seed}");
-        let mut cluster = Cluster::new(3, seed, |config| {
+        let mut cluster = SansIoCluster::new(3, seed, |config| {
             plain(config);
             config.ask = AskFirst::Enough { hedge: Hedge::After(Duration::from_millis(5)) };
         });
@@ -57,9 +57,9 @@ fn effects_are_not_seen_without_their_causes() {
 
 #[test]
 fn a_session_writes_after_its_write_that_was_not_acknowledged() {
-    for seed in Cluster::seeds(20) {
+    for seed in SansIoCluster::seeds(20) {
         println!("seed {seed}");
-        let mut cluster = Cluster::new(3, seed, plain);
+        let mut cluster = SansIoCluster::new(3, seed, plain);
         let key = key(LATEST, "k");
         cluster.skew.insert(NodeId::new(1), Duration::from_millis(400));
         cluster.tell_wall(NodeId::new(1));
@@ -81,9 +81,9 @@ fn a_session_writes_after_its_write_that_was_not_acknowledged() {
 /// The token does not track a fully replicated version, but later writes still get later timestamps.
 #[test]
 fn a_session_writes_after_what_it_has_read_at_a_node_that_knows_nothing_of_it() {
-    for seed in Cluster::seeds(20) {
+    for seed in SansIoCluster::seeds(20) {
         println!("seed {seed}");
-        let mut cluster = Cluster::new(6, seed, plain);
+        let mut cluster = SansIoCluster::new(6, seed, plain);
         let key = key(LATEST, "k");
         let owners = owners_of(&cluster, &key);
         cluster.skew.insert(NodeId::new(owners[0]), Duration::from_millis(300));
@@ -100,9 +100,9 @@ fn a_session_writes_after_what_it_has_read_at_a_node_that_knows_nothing_of_it() 
 /// The token overflows, and the evicted keys are on only one or two replicas.
 #[test]
 fn a_session_reads_the_writes_that_its_token_evicted() {
-    for seed in Cluster::seeds(10) {
+    for seed in SansIoCluster::seeds(10) {
         println!("seed {seed}");
-        let mut cluster = Cluster::new(3, seed, plain);
+        let mut cluster = SansIoCluster::new(3, seed, plain);
         let mut session = Token::new();
         cluster.cut = if seed % 2 == 0 { vec![(1, 2), (1, 3)] } else { vec![(1, 3)] };
         let keys: Vec<_> = (0..40).map(|at| key(LATEST, &format!("k{at}"))).collect();
@@ -120,9 +120,9 @@ fn a_session_reads_the_writes_that_its_token_evicted() {
 
 #[test]
 fn a_key_that_is_tracked_again_keeps_its_evicted_version() {
-    for seed in Cluster::seeds(10) {
+    for seed in SansIoCluster::seeds(10) {
         println!("seed {seed}");
-        let mut cluster = Cluster::new(3, seed, plain);
+        let mut cluster = SansIoCluster::new(3, seed, plain);
         let mut session = Token::new();
         cluster.cut = vec![(1, 3), (2, 3)];
         let keys: Vec<_> = (0..40).map(|at| key(CAUSAL, &format!("k{at}"))).collect();
@@ -142,9 +142,9 @@ fn a_key_that_is_tracked_again_keeps_its_evicted_version() {
 /// Both have written more keys than a token can track, and one has read the other's write.
 #[test]
 fn sessions_continue_at_weak_levels_with_a_replica_down() {
-    for seed in Cluster::seeds(10) {
+    for seed in SansIoCluster::seeds(10) {
         println!("seed {seed}");
-        let mut cluster = Cluster::new(3, seed, plain);
+        let mut cluster = SansIoCluster::new(3, seed, plain);
         let (mut one, mut other, mut third) = (Token::new(), Token::new(), Token::new());
         for at in 0..16 {
             cluster.call_in(1, &key(LATEST, &format!("a{at}")), put("a", Level::ONE), &mut one).expect("up");
@@ -170,9 +170,9 @@ fn sessions_continue_at_weak_levels_with_a_replica_down() {
 /// Partitioned zones continue independently.
 #[test]
 fn a_session_continues_in_a_partitioned_zone() {
-    for seed in Cluster::seeds(10) {
+    for seed in SansIoCluster::seeds(10) {
         println!("seed {seed}");
-        let mut cluster = Cluster::in_zones(6, seed, plain);
+        let mut cluster = SansIoCluster::in_zones(6, seed, plain);
         let mut session = Token::new();
         cluster.cut = (1..=3).flat_map(|here| (4..=6).map(move |there| (here, there))).collect();
         for at in 0..40 {
@@ -186,8 +186,8 @@ fn a_session_continues_in_a_partitioned_zone() {
 }
 
 /// The first two replicas have a session's write that is older than the tombstone grace period, and the third does not.
-fn beyond_the_horizon(seed: u64) -> (Cluster, Token) {
-    let mut cluster = Cluster::new(3, seed, |config| {
+fn beyond_the_horizon(seed: u64) -> (SansIoCluster, Token) {
+    let mut cluster = SansIoCluster::new(3, seed, |config| {
         plain(config);
         (config.repair, config.hand_off) = (Repair::Off, HandOff::Never);
         (config.operation_max, config.hints.life) = (Duration::from_secs(1), Duration::from_secs(1));
@@ -205,7 +205,7 @@ fn beyond_the_horizon(seed: u64) -> (Cluster, Token) {
 
 #[test]
 fn a_session_does_not_report_a_write_lost_while_a_quorum_has_it() {
-    for seed in Cluster::seeds(10) {
+    for seed in SansIoCluster::seeds(10) {
         println!("seed {seed}");
         let (mut cluster, mut session) = beyond_the_horizon(seed);
         let (found, _) = values(cluster.call_in(3, &key(CAUSAL, "k"), read(Level::ONE), &mut session));
@@ -215,7 +215,7 @@ fn a_session_does_not_report_a_write_lost_while_a_quorum_has_it() {
 
 #[test]
 fn a_sibling_is_not_seen_without_the_one_that_its_session_wrote_long_before() {
-    for seed in Cluster::seeds(10) {
+    for seed in SansIoCluster::seeds(10) {
         println!("seed {seed}");
         let (mut cluster, mut session) = beyond_the_horizon(seed);
         let key = key(CAUSAL, "k");

@@ -12,13 +12,13 @@ use quorate_quorum::status::Event;
 use quorate_quorum::{Config, Level, Start};
 
 use super::{owners_of, put, put_after, read, values};
-use crate::cluster::{CAUSAL, CONSENSUS, Cluster, LATEST, MERGED, bytes, key, plain};
+use crate::cluster::{CAUSAL, CONSENSUS, LATEST, MERGED, SansIoCluster, bytes, key, plain};
 
 #[test]
 fn a_quorum_read_sees_a_quorum_write() {
-    for seed in Cluster::seeds(20) {
+    for seed in SansIoCluster::seeds(20) {
         println!("seed {seed}");
-        let mut cluster = Cluster::new(3, seed, plain);
+        let mut cluster = SansIoCluster::new(3, seed, plain);
         for keyspace in [CAUSAL, LATEST, MERGED] {
             let key = key(keyspace, "k");
             let written = cluster.call(1, &key, put("one", Level::QUORUM)).expect("three are up");
@@ -36,7 +36,7 @@ fn a_quorum_read_sees_a_quorum_write() {
 
 #[test]
 fn blind_writes_are_siblings_until_they_are_replaced() {
-    let mut cluster = Cluster::new(3, 7, plain);
+    let mut cluster = SansIoCluster::new(3, 7, plain);
     let key = key(CAUSAL, "cart");
     cluster.call(1, &key, put("milk", Level::QUORUM)).expect("up");
     cluster.call(2, &key, put("bread", Level::QUORUM)).expect("up");
@@ -50,9 +50,9 @@ fn blind_writes_are_siblings_until_they_are_replaced() {
 
 #[test]
 fn concurrent_values_of_a_merged_keyspace_become_one() {
-    for seed in Cluster::seeds(10) {
+    for seed in SansIoCluster::seeds(10) {
         println!("seed {seed}");
-        let mut cluster = Cluster::new(3, seed, plain);
+        let mut cluster = SansIoCluster::new(3, seed, plain);
         let key = key(MERGED, "words");
         let ids: Vec<u64> = (1..=3)
             .map(|node| cluster.submit(node, &key, put(&format!("w{node}"), Level::QUORUM), None))
@@ -68,9 +68,9 @@ fn concurrent_values_of_a_merged_keyspace_become_one() {
 /// The merge function accepts only text, and one value is not text.
 #[test]
 fn values_that_can_not_be_merged_are_siblings_until_they_are_replaced() {
-    for seed in Cluster::seeds(10) {
+    for seed in SansIoCluster::seeds(10) {
         println!("seed {seed}");
-        let mut cluster = Cluster::new(3, seed, plain);
+        let mut cluster = SansIoCluster::new(3, seed, plain);
         let key = key(MERGED, "words");
         let garbage = Bytes::from_static(&[0xff]);
         let bad =
@@ -90,7 +90,7 @@ fn values_that_can_not_be_merged_are_siblings_until_they_are_replaced() {
 
 #[test]
 fn a_deletion_leaves_nothing_to_read() {
-    let mut cluster = Cluster::new(3, 3, plain);
+    let mut cluster = SansIoCluster::new(3, 3, plain);
     for keyspace in [CAUSAL, LATEST] {
         let key = key(keyspace, "k");
         cluster.call(1, &key, put("one", Level::ALL)).expect("up");
@@ -104,7 +104,7 @@ fn a_deletion_leaves_nothing_to_read() {
 
 #[test]
 fn a_level_that_cannot_be_met_is_refused_before_anything_is_sent() {
-    let mut cluster = Cluster::new(3, 1, plain);
+    let mut cluster = SansIoCluster::new(3, 1, plain);
     cluster.run(100);
     for node in [2, 3] {
         cluster.input(NodeId::new(1), Input::Suspicion { node: NodeId::new(node), suspected: true });
@@ -118,7 +118,7 @@ fn a_level_that_cannot_be_met_is_refused_before_anything_is_sent() {
 
 #[test]
 fn a_write_that_too_few_acknowledge_is_indeterminate_and_may_show_later() {
-    let mut cluster = Cluster::new(3, 1, plain);
+    let mut cluster = SansIoCluster::new(3, 1, plain);
     cluster.run(100);
     cluster.crash(2);
     cluster.crash(3);
@@ -135,7 +135,7 @@ fn a_write_that_too_few_acknowledge_is_indeterminate_and_may_show_later() {
 #[test]
 fn reads_repair_owners_that_are_behind() {
     for mode in [Repair::Blocking, Repair::Background, Repair::Off] {
-        let mut cluster = Cluster::new(
+        let mut cluster = SansIoCluster::new(
             3,
             5,
             match mode {
@@ -164,7 +164,7 @@ fn reads_repair_owners_that_are_behind() {
 
 #[test]
 fn consistency_modes_do_not_mix() {
-    let mut cluster = Cluster::new(3, 1, plain);
+    let mut cluster = SansIoCluster::new(3, 1, plain);
     let error =
         cluster.call(1, &key(CONSENSUS, "c"), put("v", Level::QUORUM)).expect_err("it takes changes alone");
     assert!(matches!(error, Error::Invalid { field: "action", .. }));
@@ -174,9 +174,9 @@ fn consistency_modes_do_not_mix() {
 
 #[test]
 fn a_later_write_wins_though_the_clock_of_its_node_is_behind() {
-    for seed in Cluster::seeds(20) {
+    for seed in SansIoCluster::seeds(20) {
         println!("seed {seed}");
-        let mut cluster = Cluster::new(3, seed, plain);
+        let mut cluster = SansIoCluster::new(3, seed, plain);
         cluster.skew.insert(NodeId::new(1), Duration::from_millis(300));
         cluster.run_for(Duration::from_millis(50));
         let key = key(LATEST, "k");
@@ -189,9 +189,9 @@ fn a_later_write_wins_though_the_clock_of_its_node_is_behind() {
 /// A coordinator that is not a replica asks one to assign the dot.
 #[test]
 fn a_causal_write_fails_over_when_its_first_replica_is_down() {
-    for seed in Cluster::seeds(20) {
+    for seed in SansIoCluster::seeds(20) {
         println!("seed {seed}");
-        let mut cluster = Cluster::new(5, seed, plain);
+        let mut cluster = SansIoCluster::new(5, seed, plain);
         let key = key(CAUSAL, "k");
         let owners = owners_of(&cluster, &key);
         let other = (1..=5).find(|node| !owners.contains(node)).expect("two own nothing");
@@ -203,9 +203,9 @@ fn a_causal_write_fails_over_when_its_first_replica_is_down() {
 
 #[test]
 fn a_causal_write_counts_once_however_many_messages_are_lost() {
-    for seed in Cluster::seeds(40) {
+    for seed in SansIoCluster::seeds(40) {
         println!("seed {seed}");
-        let mut cluster = Cluster::new(5, seed, plain);
+        let mut cluster = SansIoCluster::new(5, seed, plain);
         let key = key(CAUSAL, "k");
         let owners = owners_of(&cluster, &key);
         let other = (1..=5).find(|node| !owners.contains(node)).expect("two own nothing");
@@ -222,7 +222,7 @@ fn a_causal_write_counts_once_however_many_messages_are_lost() {
 
 #[test]
 fn writing_with_the_returned_context_adds_no_siblings() {
-    let mut cluster = Cluster::new(3, 7, plain);
+    let mut cluster = SansIoCluster::new(3, 7, plain);
     let key = key(CAUSAL, "cart");
     cluster.call(1, &key, put("of another", Level::ALL)).expect("up");
     let mut context = Context::default();
@@ -239,7 +239,7 @@ fn writing_with_the_returned_context_adds_no_siblings() {
 
 #[test]
 fn a_quorum_read_does_not_wait_for_the_record_of_an_owner_that_went_down() {
-    let mut cluster = Cluster::new(3, 3, |config| {
+    let mut cluster = SansIoCluster::new(3, 3, |config| {
         plain(config);
         (config.repair, config.hand_off) = (Repair::Off, HandOff::Never);
     });
@@ -259,9 +259,9 @@ fn a_quorum_read_does_not_wait_for_the_record_of_an_owner_that_went_down() {
 
 #[test]
 fn a_refused_write_that_came_twice_while_its_record_was_read_is_not_acknowledged() {
-    for seed in Cluster::seeds(20) {
+    for seed in SansIoCluster::seeds(20) {
         println!("seed {seed}");
-        let mut cluster = Cluster::new(4, seed, |config| {
+        let mut cluster = SansIoCluster::new(4, seed, |config| {
             plain(config);
             config.siblings_max = 2;
         });
@@ -284,7 +284,7 @@ fn a_refused_write_that_came_twice_while_its_record_was_read_is_not_acknowledged
 
 #[test]
 fn a_stored_write_that_its_restarted_owner_refuses_is_indeterminate() {
-    let mut cluster = Cluster::new(4, 1, |config| {
+    let mut cluster = SansIoCluster::new(4, 1, |config| {
         plain(config);
         config.siblings_max = 1;
     });

@@ -18,7 +18,7 @@ use quorate_storage::{Key, Recovered};
 use super::disk::Disk;
 use super::host::Outcome;
 use super::options::{CONSENSUS, Options};
-use crate::cluster::{Cluster, plain};
+use crate::cluster::{SansIoCluster, plain};
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Mistake {
@@ -225,7 +225,8 @@ impl Notes {
             // A node that has met no cluster yet would join the stranger's.
             Mistake::Stranger if self.view.members.len() < options.nodes as usize => return Ok(None),
             Mistake::Stranger => {
-                let mut staging = Cluster::new(options.first.members.len() as u64, rng.next_u64(), plain);
+                let mut staging =
+                    SansIoCluster::new(options.first.members.len() as u64, rng.next_u64(), plain);
                 staging.sync_all();
                 let Some(host) = staging.hosts.get(&node) else { return Ok(None) };
                 let mut foreign = Disk { store: host.store, ..Disk::new(rng) };

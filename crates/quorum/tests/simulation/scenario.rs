@@ -23,7 +23,7 @@ use super::host::{Host, Task};
 use super::operator::{Board, Mistake};
 use super::options::{CARTS, CLOCK_OFFSETS, LATEST, Options};
 
-struct Cluster {
+struct Scenario {
     world: World<Host>,
     board: Board,
     options: Rc<Options>,
@@ -53,7 +53,7 @@ pub(crate) fn simulate_counting(run: &mut Run, modes: &[&str]) -> Result<Vec<Mis
     let world = World::new(&mut run.swarm, &run.trace, move |start| Host::start(start, &shared, &drawn));
     let (rng, clients) = (run.swarm.rng().fork(), Clients::new(run.swarm.rng().fork(), &options));
     let splits = options.split;
-    let mut cluster = Cluster {
+    let mut cluster = Scenario {
         world,
         board,
         options,
@@ -88,7 +88,7 @@ pub(crate) fn simulate_counting(run: &mut Run, modes: &[&str]) -> Result<Vec<Mis
     Ok(cluster.board.notes().made.clone())
 }
 
-impl Cluster {
+impl Scenario {
     fn found(&mut self) -> Result<(), Violation> {
         for node in (1..=self.options.nodes).filter(|_| self.options.offset_clocks) {
             let offset = CLOCK_OFFSETS[self.rng.index(CLOCK_OFFSETS.len())];

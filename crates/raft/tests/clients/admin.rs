@@ -7,7 +7,7 @@ use super::*;
 
 #[tokio::test(start_paused = true)]
 async fn administration_is_off_by_default() {
-    let mut cluster = Cluster::formed(|_, _| {}).await;
+    let mut cluster = CounterService::formed(|_, _| {}).await;
     let (admin, directory) = (cluster.client(100).admin(), tempfile::tempdir().unwrap());
     let errors = [
         admin.members().await.err(),
@@ -23,7 +23,7 @@ async fn administration_is_off_by_default() {
 
 #[tokio::test(start_paused = true)]
 async fn a_client_changes_members_moves_the_leader_and_sees_who_is_down() {
-    let mut cluster = Cluster::formed(|_, server| server.admin = true).await;
+    let mut cluster = CounterService::formed(|_, server| server.admin = true).await;
     let admin = cluster.client(100).admin();
     let (version, change) =
         (admin.members().await.unwrap().version, Change::new().add_voter(4, "memory:4").remove(1));
@@ -71,7 +71,7 @@ async fn a_downloaded_backup_equals_a_local_one() {
 
 #[tokio::test(start_paused = true)]
 async fn a_member_learns_the_health_of_its_peers_with_administration_off() {
-    let mut cluster = Cluster::formed(|_, _| {}).await;
+    let mut cluster = CounterService::formed(|_, _| {}).await;
     let admin = Client::local(cluster.node(1)).admin();
     let healthy =
         async || Vec::from_iter(admin.health().await.unwrap().iter().map(|it| it.problem.is_none()));

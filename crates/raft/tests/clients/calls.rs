@@ -9,7 +9,7 @@ use super::*;
 
 #[tokio::test(start_paused = true)]
 async fn commands_apply_once_through_loss_and_crashes() {
-    let mut cluster = Cluster::formed(|_, _| {}).await;
+    let mut cluster = CounterService::formed(|_, _| {}).await;
     // A fifth of the attempts are lost. The default timeouts leave room for only four in a call.
     let (mut config, mut faults) = (ClientConfig::default().with_timeout(120 * SECOND), Faults::default());
     config.attempt_timeout = SECOND / 50;
@@ -39,7 +39,7 @@ async fn commands_apply_once_through_loss_and_crashes() {
 
 #[tokio::test(start_paused = true)]
 async fn a_client_outlives_all_members_of_its_seed() {
-    let mut cluster = Cluster::formed(|_, _| {}).await;
+    let mut cluster = CounterService::formed(|_, _| {}).await;
     let client = cluster.client(100);
     for old in 1..=3 {
         let new = old + 3;
@@ -58,7 +58,7 @@ async fn a_client_outlives_all_members_of_its_seed() {
 
 #[tokio::test(start_paused = true)]
 async fn a_client_moves_to_the_leader_unless_it_cannot_reach_that() {
-    let mut cluster = Cluster::formed(|_, _| {}).await;
+    let mut cluster = CounterService::formed(|_, _| {}).await;
     let (client, mut slow) = (cluster.client(100), Faults::default());
     slow.delay = SECOND / 10;
     for leader in [1, 2, 3, 1] {
@@ -82,7 +82,7 @@ async fn a_client_moves_to_the_leader_unless_it_cannot_reach_that() {
 
 #[tokio::test(start_paused = true)]
 async fn a_short_outer_timeout_does_not_pin_the_client_to_a_frozen_server() {
-    let mut cluster = Cluster::formed(|_, _| {}).await;
+    let mut cluster = CounterService::formed(|_, _| {}).await;
     let client = cluster.client(100);
     client.query(0).await.unwrap();
     let leader = cluster.leader().await;
@@ -94,7 +94,7 @@ async fn a_short_outer_timeout_does_not_pin_the_client_to_a_frozen_server() {
 
 #[tokio::test(start_paused = true)]
 async fn a_link_that_is_slower_than_the_attempt_timeout_works() {
-    let mut cluster = Cluster::formed(|_, _| {}).await;
+    let mut cluster = CounterService::formed(|_, _| {}).await;
     let (client, mut faults) = (cluster.client(100), Faults::default());
     faults.delay = SECOND * 3 / 4;
     cluster.transports[&100].set(faults);
@@ -103,7 +103,7 @@ async fn a_link_that_is_slower_than_the_attempt_timeout_works() {
 
 #[tokio::test(start_paused = true)]
 async fn outcomes_tell_a_lost_answer_from_a_missing_majority() {
-    let mut cluster = Cluster::formed(|_, _| {}).await;
+    let mut cluster = CounterService::formed(|_, _| {}).await;
     let client = cluster.client(100);
     client.propose(1).await.unwrap();
     cluster.cut(100, Cut::Inbound);
@@ -125,7 +125,7 @@ async fn outcomes_tell_a_lost_answer_from_a_missing_majority() {
 
 #[tokio::test(start_paused = true)]
 async fn a_sequential_query_reflects_an_adopted_token() {
-    let mut cluster = Cluster::formed(|_, _| {}).await;
+    let mut cluster = CounterService::formed(|_, _| {}).await;
     cluster.node(1).transfer_leadership(1).await.unwrap();
     let (writer, reader) =
         (cluster.client(100), Client::<Counter>::connect(cluster.join(101), "memory:3").unwrap());
@@ -139,7 +139,8 @@ async fn a_sequential_query_reflects_an_adopted_token() {
 #[tokio::test(start_paused = true)]
 async fn sessions_are_replaced_after_their_timeout_and_freed_with_the_client() {
     let mut cluster =
-        Cluster::formed(|config, _| (config.sessions_max, config.session_timeout) = (1, 60 * SECOND)).await;
+        CounterService::formed(|config, _| (config.sessions_max, config.session_timeout) = (1, 60 * SECOND))
+            .await;
     for round in 0..3 {
         let client = cluster.client(100 + round);
         assert_eq!(client.propose(1).await, Ok(2 * round + 1));
@@ -154,7 +155,7 @@ async fn sessions_are_replaced_after_their_timeout_and_freed_with_the_client() {
 
 #[tokio::test(start_paused = true)]
 async fn cancelled_commands_do_not_use_up_the_sessions() {
-    let mut cluster = Cluster::formed(|config, _| config.sessions_max = 20).await;
+    let mut cluster = CounterService::formed(|config, _| config.sessions_max = 20).await;
     let (client, mut slow) = (cluster.client(100), Faults::default());
     slow.delay = SECOND / 100;
     cluster.transports[&100].set(slow);
@@ -166,7 +167,7 @@ async fn cancelled_commands_do_not_use_up_the_sessions() {
 
 #[tokio::test(start_paused = true)]
 async fn a_busy_client_is_limited_and_another_is_served() {
-    let mut cluster = Cluster::formed(|_, server| server.calls_max = 4).await;
+    let mut cluster = CounterService::formed(|_, server| server.calls_max = 4).await;
     let (busy, other, mut slow) = (cluster.client(100), cluster.client(101), Faults::default());
     slow.delay = SECOND / 100;
     (1..=3).for_each(|id| cluster.transports[&id].set(slow));
@@ -194,7 +195,7 @@ async fn mistakes_get_typed_errors() {
             true
         }
     }
-    let mut cluster = Cluster::formed(|_, _| {}).await;
+    let mut cluster = CounterService::formed(|_, _| {}).await;
     let (client, transport) = (cluster.client(100), cluster.join(101));
     assert!(matches!(client.query(-1).await, Err(ClientError::Refused(cause)) if cause.contains("negative")));
     assert!(matches!(client.query(5 << 20).await, Err(ClientError::TooLarge(_))));
@@ -217,7 +218,7 @@ async fn mistakes_get_typed_errors() {
 
 #[tokio::test(start_paused = true)]
 async fn the_sessions_of_dead_clients_make_room_and_those_of_members_stay() {
-    let mut cluster = Cluster::formed(|config, _| config.sessions_max = 3).await;
+    let mut cluster = CounterService::formed(|config, _| config.sessions_max = 3).await;
     let own = cluster.node(1).open_session().await.unwrap();
     let idle = cluster.client(100);
     assert_eq!(idle.propose(1).await, Ok(1));

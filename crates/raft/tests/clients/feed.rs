@@ -22,7 +22,7 @@ async fn through(subscription: &mut Subscription<u64>, last: u64) -> Vec<u64> {
 
 #[tokio::test(start_paused = true)]
 async fn each_event_arrives_once_and_in_order_across_leader_changes() {
-    let mut cluster = Cluster::formed(|_, _| {}).await;
+    let mut cluster = CounterService::formed(|_, _| {}).await;
     let client = cluster.client(100);
     let subscriptions =
         [client.subscribe(0), client.subscribe(0).with_keys("even"), cluster.node(1).subscribe(0)];
@@ -41,7 +41,7 @@ async fn each_event_arrives_once_and_in_order_across_leader_changes() {
 
 #[tokio::test(start_paused = true)]
 async fn a_batch_has_all_events_of_its_command_and_names_where_to_resume() {
-    let mut cluster = Cluster::formed(|_, _| {}).await;
+    let mut cluster = CounterService::formed(|_, _| {}).await;
     let client = cluster.client(100);
     for amount in [3001, 0, 1] {
         client.propose(amount).await.unwrap();
@@ -54,7 +54,7 @@ async fn a_batch_has_all_events_of_its_command_and_names_where_to_resume() {
 
 #[tokio::test(start_paused = true)]
 async fn a_slow_subscriber_gets_a_gap_and_resynchronises() {
-    let mut cluster = Cluster::formed(|config, _| config.feed_bytes_max = 1000).await;
+    let mut cluster = CounterService::formed(|config, _| config.feed_bytes_max = 1000).await;
     let (client, node) = (cluster.client(100), cluster.node(1));
     let slow =
         [client.query_and_subscribe(0).await.unwrap().1, node.read_and_subscribe(|_| ()).await.unwrap().1];
@@ -79,7 +79,7 @@ async fn a_slow_subscriber_gets_a_gap_and_resynchronises() {
 
 #[tokio::test(start_paused = true)]
 async fn a_snapshot_is_a_gap_on_its_member_and_a_client_asks_the_others() {
-    let mut cluster = Cluster::formed(|config, _| config.snapshot_keep_entries = 0).await;
+    let mut cluster = CounterService::formed(|config, _| config.snapshot_keep_entries = 0).await;
     cluster.node(1).transfer_leadership(1).await.unwrap();
     let mut on_member = cluster.node(3).subscribe(0);
     assert!(on_member.next().now_or_never().is_none());
@@ -96,7 +96,7 @@ async fn a_snapshot_is_a_gap_on_its_member_and_a_client_asks_the_others() {
 
 #[tokio::test(start_paused = true)]
 async fn a_members_subscription_ends_after_the_last_event() {
-    let cluster = Cluster::formed(|_, _| {}).await;
+    let cluster = CounterService::formed(|_, _| {}).await;
     let subscription = tokio::spawn(cluster.node(1).subscribe(0).into_stream().collect::<Vec<_>>());
     cluster.node(1).propose(1).await.unwrap();
     cluster.node(1).shutdown().await;
@@ -105,7 +105,7 @@ async fn a_members_subscription_ends_after_the_last_event() {
 
 #[tokio::test(start_paused = true)]
 async fn a_subscriber_that_is_far_behind_misses_nothing_and_delays_no_other() {
-    let mut cluster = Cluster::formed(|_, _| {}).await;
+    let mut cluster = CounterService::formed(|_, _| {}).await;
     let client = cluster.client(100);
     let (mut slow, mut current) = (client.subscribe(0), client.subscribe(0).with_keys("odd"));
     slow.start();
@@ -123,7 +123,7 @@ async fn a_subscriber_that_is_far_behind_misses_nothing_and_delays_no_other() {
 /// A proxy rejects the requests that release 0.1.2 does not know.
 #[tokio::test(start_paused = true)]
 async fn subscriptions_work_on_a_server_without_shared_streams() {
-    let mut cluster = Cluster::formed(|_, _| {}).await;
+    let mut cluster = CounterService::formed(|_, _| {}).await;
     let (old, inner) = (Arc::new(cluster.network.join(9.into())), cluster.join(10));
     inner.dial("memory:1").await.unwrap();
     let forward = |protocol| {

@@ -7,10 +7,14 @@ use quorate_raft::recovery::force_recover;
 use quorate_raft::{Config, Memory};
 use tokio::time::{sleep, timeout};
 
-use super::{Cluster, SECOND};
+use super::{CounterService, SECOND};
 
 /// Returns the previous disks.
-async fn replace(cluster: &mut Cluster, disks: BTreeMap<u64, Memory>, size: u64) -> BTreeMap<u64, Memory> {
+async fn replace(
+    cluster: &mut CounterService,
+    disks: BTreeMap<u64, Memory>,
+    size: u64,
+) -> BTreeMap<u64, Memory> {
     (1..=3).for_each(|id| cluster.crash(id));
     let previous = std::mem::replace(&mut cluster.disks, disks);
     for id in 1..=size {
@@ -22,7 +26,7 @@ async fn replace(cluster: &mut Cluster, disks: BTreeMap<u64, Memory>, size: u64)
 
 #[tokio::test(start_paused = true)]
 async fn another_cluster_at_the_same_addresses_gets_no_call() {
-    let mut cluster = Cluster::formed(|_, server| server.admin = true).await;
+    let mut cluster = CounterService::formed(|_, server| server.admin = true).await;
     let client = cluster.client(100);
     client.propose(5u64).await.unwrap();
     let own = replace(&mut cluster, BTreeMap::new(), 3).await;
@@ -41,7 +45,7 @@ async fn another_cluster_at_the_same_addresses_gets_no_call() {
 
 #[tokio::test(start_paused = true)]
 async fn a_client_follows_each_restore_of_an_old_backup_or_a_new_one() {
-    let mut cluster = Cluster::formed(|_, _| {}).await;
+    let mut cluster = CounterService::formed(|_, _| {}).await;
     let client = cluster.client(100);
     client.propose(5u64).await.unwrap();
     let first = cluster.node(1).backup().await.unwrap();
@@ -59,7 +63,7 @@ async fn a_client_follows_each_restore_of_an_old_backup_or_a_new_one() {
 
 #[tokio::test(start_paused = true)]
 async fn a_client_does_not_return_to_a_cluster_that_was_replaced() {
-    let mut cluster = Cluster::formed(|_, _| {}).await;
+    let mut cluster = CounterService::formed(|_, _| {}).await;
     let (client, mut replaced) = (cluster.client(100), Vec::new());
     client.propose(1u64).await.unwrap();
     cluster.configure = |config, _| *config = Config::new(config.node);
@@ -78,7 +82,7 @@ async fn a_client_does_not_return_to_a_cluster_that_was_replaced() {
 #[tokio::test(start_paused = true)]
 async fn a_client_stays_with_its_running_cluster_beside_a_restored_copy() {
     for id in 1..=3 {
-        let mut cluster = Cluster::formed(|_, _| {}).await;
+        let mut cluster = CounterService::formed(|_, _| {}).await;
         let client = cluster.client(100);
         cluster.node(id).transfer_leadership(id).await.unwrap();
         client.propose(5u64).await.unwrap();
@@ -107,7 +111,7 @@ async fn a_client_stays_with_its_running_cluster_beside_a_restored_copy() {
 
 #[tokio::test(start_paused = true)]
 async fn a_mistaken_recovery_keeps_no_client_from_the_working_cluster() {
-    let mut cluster = Cluster::formed(|_, server| server.admin = true).await;
+    let mut cluster = CounterService::formed(|_, server| server.admin = true).await;
     let old = cluster.client(100);
     old.propose(5u64).await.unwrap();
     cluster.node(1).snapshot().await.unwrap();

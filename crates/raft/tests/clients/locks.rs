@@ -13,7 +13,7 @@ const TTL: Duration = Duration::from_secs(4);
 
 #[tokio::test(start_paused = true)]
 async fn clients_and_members_share_locks_and_elections() {
-    let (mut cluster, mut members) = (Cluster::formed(|_, _| {}).await, Vec::new());
+    let (mut cluster, mut members) = (CounterService::formed(|_, _| {}).await, Vec::new());
     for id in 1..=3 {
         let config = Config::new(id).members((1u64..).zip(SEED.split(','))).group(1);
         let member =
@@ -71,7 +71,7 @@ impl Handler for Relay {
 
 #[tokio::test(start_paused = true)]
 async fn a_cancelled_call_leaves_no_claim_when_its_release_overtakes_it() {
-    let mut cluster = Cluster::formed(|_, _| {}).await;
+    let mut cluster = CounterService::formed(|_, _| {}).await;
     let config = Config::new(9).members([(9u64, "memory:9")]);
     let member = Coordinator::start(config, Memory::new(9), cluster.join(9)).await.unwrap();
     let _server = member.node().serve().unwrap();

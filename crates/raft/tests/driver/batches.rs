@@ -3,12 +3,12 @@
 use bytes::Bytes;
 use quorate_raft::ProposeError;
 
-use super::cluster::{Cluster, command, soon};
+use super::cluster::{MemoryGroup, command, soon};
 
 #[tokio::test(start_paused = true)]
 async fn a_batch_gets_one_result_for_each_command() {
     let cluster =
-        Cluster::tuned(3, |config| (config.command_bytes_max, config.proposals_max) = (100, 3)).await;
+        MemoryGroup::tuned(3, |config| (config.command_bytes_max, config.proposals_max) = (100, 3)).await;
     for id in 1..=3 {
         let (node, before) = (cluster.node(id), (id as usize - 1) * 3);
         let commands = ["a", &"x".repeat(101), "b", "c", "d"].map(|text| command(text.to_owned()));
@@ -26,7 +26,7 @@ async fn a_batch_gets_one_result_for_each_command() {
 
 #[tokio::test(start_paused = true)]
 async fn a_node_that_stopped_while_full_is_not_overloaded() {
-    let cluster = Cluster::tuned(3, |config| config.proposals_max = 2).await;
+    let cluster = MemoryGroup::tuned(3, |config| config.proposals_max = 2).await;
     let node = cluster.node(cluster.leader().await);
     cluster.hub.isolate(node.id());
     let (results, _) = tokio::join!(biased; node.propose_batch(["a", "b"].map(command)), node.shutdown());

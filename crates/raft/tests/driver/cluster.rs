@@ -54,7 +54,7 @@ impl StateMachine for Journal {
     }
 }
 
-pub(crate) struct Cluster {
+pub(crate) struct MemoryGroup {
     pub(crate) hub: MemoryHub,
     pub(crate) disks: Vec<Memory>,
     pub(crate) nodes: Vec<Option<Node<Journal>>>,
@@ -62,7 +62,7 @@ pub(crate) struct Cluster {
     boots: u64,
 }
 
-impl Cluster {
+impl MemoryGroup {
     pub(crate) async fn of(size: u64) -> Self {
         Self::tuned(size, |_| {}).await
     }

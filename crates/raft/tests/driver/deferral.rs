@@ -7,12 +7,12 @@ use std::time::Duration;
 use quorate_core::BootId;
 use quorate_raft::{Config, Draws, Memory, MemoryHub, Node, RoleKind};
 
-use super::cluster::{Cluster, Journal, command, soon};
+use super::cluster::{Journal, MemoryGroup, command, soon};
 use super::storages::Slow;
 
 #[tokio::test(start_paused = true)]
 async fn the_status_shows_a_write_without_waiting_for_a_heartbeat() {
-    let cluster = Cluster::of(3).await;
+    let cluster = MemoryGroup::of(3).await;
     let leader = cluster.node(cluster.leader().await);
     for _ in 0..5 {
         soon(leader.propose(command("a"))).await.unwrap();

@@ -6,11 +6,11 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{advance, sleep};
 
-use super::cluster::{Cluster, command, soon};
+use super::cluster::{MemoryGroup, command, soon};
 
 #[tokio::test(start_paused = true)]
 async fn a_group_sleeps_serves_and_elects_after_400_days() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = MemoryGroup::of(3).await;
     assert_eq!(soon(cluster.node(1).propose(command("young"))).await, Ok(1));
     idle_after_400_days().await;
     assert_eq!(soon(cluster.node(2).propose(command("old"))).await, Ok(2));

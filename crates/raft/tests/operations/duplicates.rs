@@ -10,14 +10,14 @@ use tokio::sync::broadcast::Receiver;
 use super::fleet::soon;
 use super::tcp::{Slow, bind, config, quick};
 
-struct Cluster {
+struct TcpGroup {
     endpoints: Vec<Arc<Endpoint>>,
     configs: Vec<Config>,
     disks: [Memory; 3],
     nodes: Vec<Node<Slow>>,
 }
 
-impl Cluster {
+impl TcpGroup {
     async fn new() -> Self {
         let (endpoints, disks) =
             (vec![bind(1).await, bind(2).await, bind(3).await], [1, 2, 3].map(Memory::new));
@@ -66,7 +66,7 @@ async fn next_duplicate(events: &mut Receiver<Event>) -> u64 {
 
 /// Returns the ID that was used twice, once all four processes have reported it.
 pub(super) async fn start_a_copy(of_leader: bool, is_stale: bool) -> u64 {
-    let cluster = Cluster::new().await;
+    let cluster = TcpGroup::new().await;
     let at = cluster.pick(of_leader).await;
     let (id, copy) = (at as u64 + 1, cluster.disks[at].fork());
     if is_stale {
@@ -99,7 +99,7 @@ async fn a_second_process_on_a_copy_is_reported_by_all() {
 #[tokio::test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
 async fn a_restart_is_not_reported() {
-    let mut cluster = Cluster::new().await;
+    let mut cluster = TcpGroup::new().await;
     for (of_leader, is_clean) in [(true, true), (false, false), (true, false)] {
         let at = cluster.pick(of_leader).await;
         let (node, endpoint) = (cluster.nodes.remove(at), cluster.endpoints.remove(at));

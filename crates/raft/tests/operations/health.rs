@@ -20,14 +20,14 @@ use crate::driver::storages::{Seen, Slow};
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Voters 1 to 3 under leader 1, and the spare 4.
-struct Cluster {
+struct SeededGroup {
     network: MemoryNetwork,
     nodes: BTreeMap<u64, Node<Machine>>,
     disks: BTreeMap<u64, Memory>,
     boots: u64,
 }
 
-impl Cluster {
+impl SeededGroup {
     /// Also returns the gates of the disks that can stall.
     async fn formed(stalling: &[u64]) -> (Self, Vec<Arc<Seen>>) {
         let (network, mut gates) = (MemoryNetwork::new(1.into()), Vec::new());
@@ -87,7 +87,7 @@ impl Cluster {
 #[tokio::test(start_paused = true)]
 async fn a_voter_whose_disk_stalls_is_unhealthy_and_loses_its_vote_to_a_spare() {
     for id in [1, 3] {
-        let (cluster, gates) = Cluster::formed(&[id]).await;
+        let (cluster, gates) = SeededGroup::formed(&[id]).await;
         let (stall, mut events) = (gates[0].shut(), cluster.nodes[&1].events());
         cluster.write_and_wait(4).await;
         assert_eq!(cluster.nodes[&id].status().availability, Availability::DiskStalled);
@@ -103,7 +103,7 @@ async fn a_voter_whose_disk_stalls_is_unhealthy_and_loses_its_vote_to_a_spare() 
 
 #[tokio::test(start_paused = true)]
 async fn no_node_is_healthy_while_the_disks_of_a_majority_stall() {
-    let (cluster, gates) = Cluster::formed(&[2, 3]).await;
+    let (cluster, gates) = SeededGroup::formed(&[2, 3]).await;
     let stalls = Vec::from_iter(gates.iter().map(|gate| gate.shut()));
     cluster.write_and_wait(6).await;
     assert_eq!(cluster.nodes[&1].status().availability, Availability::CommitStalled);
@@ -115,7 +115,7 @@ async fn no_node_is_healthy_while_the_disks_of_a_majority_stall() {
 #[tokio::test(start_paused = true)]
 async fn a_removed_voter_that_returns_is_healthy_only_once_it_votes() {
     for restarts in [true, false] {
-        let (mut cluster, _) = Cluster::formed(&[]).await;
+        let (mut cluster, _) = SeededGroup::formed(&[]).await;
         cluster.nodes[&3].snapshot().await.unwrap();
         cluster.network.isolate(3.into());
         sleep(80 * SECOND).await;
@@ -135,7 +135,7 @@ async fn a_removed_voter_that_returns_is_healthy_only_once_it_votes() {
 
 #[tokio::test(start_paused = true)]
 async fn a_member_that_has_moved_is_healthy_only_once_its_address_is_recorded() {
-    let (mut cluster, _) = Cluster::formed(&[]).await;
+    let (mut cluster, _) = SeededGroup::formed(&[]).await;
     cluster.nodes[&3].snapshot().await.unwrap();
     let disk = cluster.crash(3);
     cluster.start(3, 33, disk).await;
@@ -170,7 +170,7 @@ async fn a_member_on_all_interfaces_is_unhealthy_while_the_seed_has_only_its_old
 
 #[tokio::test(start_paused = true)]
 async fn a_spare_that_returns_beside_a_dead_voter_is_healthy_only_once_it_votes() {
-    let (mut cluster, _) = Cluster::formed(&[]).await;
+    let (mut cluster, _) = SeededGroup::formed(&[]).await;
     cluster.network.isolate(4.into());
     cluster.crash(3);
     sleep(20 * SECOND).await;

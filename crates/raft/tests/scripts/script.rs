@@ -30,7 +30,7 @@ pub(crate) fn run(name: &str) {
 
 /// Returns the script with each command's current output.
 fn replay(script: &str) -> String {
-    let mut cluster = Cluster::default();
+    let mut cluster = ScriptRunner::default();
     let mut text = String::new();
     let mut in_output = false;
     for line in script.lines() {
@@ -60,7 +60,7 @@ fn replay(script: &str) -> String {
 }
 
 #[derive(Default)]
-struct Cluster {
+struct ScriptRunner {
     nodes: BTreeMap<NodeId, Node>,
     mail: VecDeque<(NodeId, NodeId, Message)>,
     now: Time,
@@ -81,7 +81,7 @@ struct Node {
     machine: Vec<u8>,
 }
 
-impl Cluster {
+impl ScriptRunner {
     fn command(&mut self, command: &str) {
         let mut words = command.split_whitespace();
         let verb = words.next().unwrap_or_default();

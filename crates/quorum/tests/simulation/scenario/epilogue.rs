@@ -11,9 +11,9 @@ use quorate_sim::{Violation, World};
 use super::super::disk::Disk;
 use super::super::host::{Host, Task};
 use super::super::options::CONSENSUS;
-use super::{Cluster, QUIET, apart};
+use super::{QUIET, Scenario, apart};
 
-impl Cluster {
+impl Scenario {
     pub(super) fn epilogue(&mut self) -> Result<(), Violation> {
         let (view, options) = (self.board.notes().view.clone(), Rc::clone(&self.options));
         if view.members.len().min(view.replicas.into()) < 3 || options.sessions || !options.keeps_all() {

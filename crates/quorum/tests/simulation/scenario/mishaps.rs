@@ -11,9 +11,9 @@ use super::super::disk::Disk;
 use super::super::host::Task;
 use super::super::operator::flip;
 use super::super::options::CLOCK_OFFSETS;
-use super::{Cluster, QUIET, owners};
+use super::{QUIET, Scenario, owners};
 
-impl Cluster {
+impl Scenario {
     /// Moves the store to other members while the clocks are days apart.
     pub(super) fn move_under_wrong_clocks(&mut self) -> Result<(), Violation> {
         let view = self.board.notes().view.clone();

@@ -10,9 +10,9 @@ use quorate_sim::Violation;
 
 use super::super::disk::Disk;
 use super::super::host::Task;
-use super::{Cluster, QUIET, apart};
+use super::{QUIET, Scenario, apart};
 
-impl Cluster {
+impl Scenario {
     pub(super) fn call_procedures(&mut self) -> Result<(), Violation> {
         self.change = self.world.now() + self.rng.duration(Duration::ZERO..self.options.change_every * 2);
         if let Some(cut) = self.split.take() {
