@@ -15,8 +15,6 @@ mod raft_state;
 mod raft_versions;
 mod registry;
 #[cfg(test)]
-mod releases;
-#[cfg(test)]
 mod replication;
 mod sharded;
 mod staged;
@@ -25,6 +23,9 @@ mod wal;
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
+
+#[cfg(test)]
+use quorate_test_support::releases;
 
 type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error>>;
 

@@ -1,14 +1,12 @@
 //! A process of release 0.1.2 beside the migration of its schema. Both run on the current messaging and cqrs crates.
 
-#[path = "../../../crates/postgres/tests/server.rs"]
-mod server;
-
 use std::sync::Arc;
 
 use postgres::cqrs::{Event, EventStore, StreamId};
 use postgres::messaging::conformance::Suite;
 use postgres::messaging::{Broker, Message, Queue};
 use postgres::sqlx::PgPool;
+use quorate_test_support::postgres::Server;
 use tokio::sync::watch;
 
 #[derive(serde::Serialize, serde::Deserialize)]
@@ -40,7 +38,7 @@ async fn work(
 
 #[tokio::test]
 async fn a_released_process_works_through_the_migration_and_after_a_restart() {
-    let server = server::Server::start();
+    let server = Server::start();
     let pool = PgPool::connect(&server.url()).await.unwrap();
     let old = postgres_0_1_2::Postgres::open(&pool).await.unwrap();
     let (rounds, end) = (watch::Sender::new(0), watch::Sender::new(u64::MAX));
