@@ -5,15 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::{self, BoxStream, StreamExt};
+use quorate_benches::process::{self, Process};
 use quorate_benches::this_program;
 use quorate_kv::{Config, Handle, Kv, Log, Member, ServerConfig, Store};
 use quorate_net::Endpoint;
 use tempfile::TempDir;
 
 use crate::load::Client;
-use crate::process::{self, Process};
 
-pub(crate) struct Cluster {
+pub(crate) struct KvProcesses {
     seed: String,
     storage: Storage,
     members: Vec<Process>,
@@ -35,7 +35,7 @@ pub(crate) enum Scrub {
     Off,
 }
 
-impl Cluster {
+impl KvProcesses {
     pub(crate) fn start() -> Self {
         Self::start_on(Storage::Redb)
     }

@@ -3,23 +3,23 @@
 use std::io::{self, Write as _};
 use std::net::SocketAddr;
 
+use quorate_benches::process::{self, Process};
 use quorate_benches::{peak_mib, this_program};
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
 use crate::durable::Client;
-use crate::process::{self, Process};
 
 pub(crate) const ROLE: &str = "cluster";
 
-pub(crate) struct Cluster {
+pub(crate) struct ExampleCluster {
     leader: SocketAddr,
     nodes: [Process; 3],
     _directory: TempDir,
 }
 
-impl Cluster {
+impl ExampleCluster {
     pub(crate) async fn start() -> Self {
         let directory = TempDir::new().expect("a temporary directory");
         let addresses = process::free_addresses::<6>();
