@@ -1,5 +1,7 @@
 //! The transport over a message channel.
 
+mod frozen;
+
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::sync::{Arc, Mutex};

@@ -18,6 +18,7 @@ use crate::types::entry::Index;
 use crate::types::identity::Instance;
 use crate::types::read_token::ReadToken;
 use crate::types::session_id::SessionId;
+use crate::types::state_machine::nanos;
 use crate::types::wire::WireError;
 use crate::types::wire::configuration::{put_bytes, put_list, put_optional};
 use crate::types::wire::reader::{Reader, ReaderExt};
@@ -300,6 +301,28 @@ pub(crate) fn describe(bytes: Bytes, is_answer: bool) -> Result<String, WireErro
         Request::Poll { cursor, .. } => format!("PollFeed from index {}", cursor.index),
         Request::Admin(_) => "Admin".to_owned(),
     })
+}
+
+/// The answer to [`Request::Open`].
+#[derive(PartialEq, Debug)]
+pub(super) struct OpenedSession {
+    pub(super) id: SessionId,
+    pub(super) timeout: Duration,
+}
+
+impl OpenedSession {
+    pub(super) fn encode(&self) -> Bytes {
+        let id = u128::from(self.id).to_le_bytes();
+        let timeout = nanos(self.timeout).to_le_bytes();
+        [&id[..], &timeout].concat().into()
+    }
+
+    pub(super) fn decode(bytes: Bytes) -> Result<Self, WireError> {
+        let mut reader = Reader::new(bytes);
+        let id = reader.u128()?.into();
+        let timeout = Duration::from_nanos(reader.u64()?);
+        Ok(Self { id, timeout })
+    }
 }
 
 /// `from` is the request's cursor. Without keys, a new progress event goes last among the others.

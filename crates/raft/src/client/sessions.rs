@@ -10,9 +10,8 @@ use tokio::time::Instant;
 
 use super::ClientError;
 use super::link::{Answer, Attempts, Effect, Link, Route};
-use super::protocol::{Code, Request};
+use super::protocol::{Code, OpenedSession, Request};
 use crate::types::session_id::SessionId;
-use crate::types::wire::reader::Reader;
 
 pub(super) struct Sessions {
     pub(super) link: Arc<Link>,
@@ -105,12 +104,11 @@ impl Sessions {
         let open = async move {
             let answer = sessions.link.send(&Request::Open, Effect::None, &mut attempts).await;
             sessions.openings.add_permits(1);
-            let mut reader = Reader::new(answer.map_err(|failure| attempts.error(failure))?.bytes);
-            let (Ok(id), Ok(nanos)) = (reader.u128(), reader.u64()) else {
+            let reply = answer.map_err(|failure| attempts.error(failure))?.bytes;
+            let Ok(OpenedSession { id, timeout }) = OpenedSession::decode(reply) else {
                 return Err(ClientError::Codec("the server's session is truncated".to_owned()));
             };
-            let session =
-                Session { id: id.into(), sequence: 0, timeout: Duration::from_nanos(nanos), renewed };
+            let session = Session { id, sequence: 0, timeout, renewed };
             Ok(Borrowed(sessions, Some(session)))
         };
         tokio::spawn(open).await.unwrap_or(Err(ClientError::Closed))

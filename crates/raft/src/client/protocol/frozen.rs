@@ -6,7 +6,9 @@ use bytes::Bytes;
 use quorate_core::NodeId;
 use quorate_transport::ProtocolId;
 
-use super::{CLIENT_PROTOCOL, Code, Expected, FEED_PROTOCOL, Reply, Request, decode_page, encode_page};
+use super::{
+    CLIENT_PROTOCOL, Code, Expected, FEED_PROTOCOL, OpenedSession, Reply, Request, decode_page, encode_page,
+};
 use crate::client::Consistency;
 use crate::client::feed::streams::Filter;
 use crate::node::feed::Keys;
@@ -16,6 +18,17 @@ use crate::types::identity::Instance;
 use crate::types::read_token::ReadToken;
 use crate::types::session_id::SessionId;
 use crate::types::wire::frozen::assert_frozen;
+
+#[test]
+fn an_opened_session_is_frozen() {
+    let session = OpenedSession { id: SessionId::from(2_u128), timeout: Duration::from_nanos(0x0103) };
+    let bytes = Bytes::from_static(&[2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 3, 1, 0, 0, 0, 0, 0, 0]);
+    assert_eq!(session.encode(), bytes);
+    assert_eq!(OpenedSession::decode(bytes.clone()).unwrap(), session);
+    for len in 0..bytes.len() {
+        assert!(OpenedSession::decode(bytes.slice(..len)).is_err());
+    }
+}
 
 #[test]
 fn requests_are_frozen_in_both_versions() {

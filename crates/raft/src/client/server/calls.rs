@@ -18,14 +18,13 @@ use crate::client::Consistency;
 use crate::client::admin::messages::{self, AdminRequest, MemberList};
 use crate::client::feed::streams::Filter;
 use crate::client::polls::POLL_WAIT;
-use crate::client::protocol::{self, Code, Failure, Reply, Request};
+use crate::client::protocol::{self, Code, Failure, OpenedSession, Reply, Request};
 use crate::engine::status::Availability;
 use crate::engine::{ReadLevel, Status, panic_text};
 use crate::node::AnyNode;
 use crate::types::error::{ProposeError, ReadError};
 use crate::types::read_token::ReadToken;
 use crate::types::session_id::SessionId;
-use crate::types::state_machine::nanos;
 
 /// Answers the requests of remote clients and of clients in this process.
 pub(in crate::client) struct Responder {
@@ -95,8 +94,8 @@ impl Responder {
             Request::Open => {
                 application()?;
                 ready(node).await?;
-                let id = u128::from(Box::pin(node.open_session(SessionId::EVICTABLE)).await?);
-                Ok([&id.to_le_bytes()[..], &nanos(node.session_timeout()).to_le_bytes()].concat().into())
+                let id = Box::pin(node.open_session(SessionId::EVICTABLE)).await?;
+                Ok(OpenedSession { id, timeout: node.session_timeout() }.encode())
             }
             Request::Close(sessions) => {
                 application()?;
