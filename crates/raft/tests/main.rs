@@ -2,6 +2,8 @@
 
 #[cfg(all(feature = "driver", feature = "wal", feature = "typed"))]
 mod application;
+#[cfg(all(feature = "driver", feature = "typed"))]
+mod auto_traits;
 mod catalogue;
 #[cfg(all(feature = "driver", feature = "typed"))]
 mod clients;
