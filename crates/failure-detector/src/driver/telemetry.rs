@@ -1,4 +1,4 @@
-//! Metrics, compiled out without the `metrics` feature. The crate page lists them.
+//! Metrics, compiled out without the `metrics` feature. `docs/metrics.md` in the repository lists them.
 #![cfg_attr(not(feature = "metrics"), allow(unused_variables))]
 
 use quorate_core::NodeId;

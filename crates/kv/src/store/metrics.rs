@@ -1,4 +1,4 @@
-//! The metrics listed under [operations](crate::manual::operations#capacity).
+//! The metrics that `docs/metrics.md` in the repository lists.
 
 use metrics::{Gauge, gauge};
 use quorate_raft::Config;

@@ -1,4 +1,4 @@
-//! The metrics that [operations](crate::manual::operations#monitor) lists.
+//! The metrics that `docs/metrics.md` in the repository lists.
 
 use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 use quorate_core::{NodeId, Outcome, Time};

@@ -1,4 +1,4 @@
-//! The metrics listed under [operations](crate::manual::operations#monitor).
+//! The metrics that `docs/metrics.md` in the repository lists.
 
 use std::collections::BTreeMap;
 
