@@ -165,8 +165,7 @@ main() {
     ((full == 0)) || fail '--full runs every step; name steps or give --full, not both'
     stages=("${selected[*]}")
   elif ((full)); then
-    # `slow_all` includes `slow`.
-    stages=("${stages[@]/ slow / }" "${release_stages[@]}")
+    stages=("${stages[@]}" "${release_stages[@]}")
   else
     omitted=(${release_stages[*]//|/})
   fi

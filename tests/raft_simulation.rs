@@ -53,7 +53,7 @@ const EXPECTED: &[&str] = &[
 ];
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "slow")]
+#[cfg_attr(debug_assertions, ignore = "simulation")]
 fn raft_keeps_its_invariants_under_faults() {
     check(REPLAY, |run, invariants| simulate(run, invariants), EXPECTED);
     // A node crashes during dozens of snapshots in a row.
@@ -61,7 +61,7 @@ fn raft_keeps_its_invariants_under_faults() {
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "slow")]
+#[cfg_attr(debug_assertions, ignore = "simulation")]
 fn raft_survives_operator_actions() {
     let replay = "cargo test --release -p quorate-tests --test integration raft_survives";
     check(replay, |run, invariants| operate(run, invariants), EXPECTED);
@@ -74,7 +74,7 @@ fn raft_survives_operator_actions() {
 
 /// A seed gives the same trace on each run and on every machine.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "slow")]
+#[cfg_attr(debug_assertions, ignore = "simulation")]
 fn a_thousand_seeds_replay_exactly() {
     Seeds::from_env(0..1_000, REPLAY_TWICE).unwrap().check_twice(scenario);
 }

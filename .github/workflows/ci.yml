@@ -48,4 +48,4 @@ jobs:
       - name: Test the crates that need no server
         run: >-
           cargo test --locked --no-fail-fast --workspace --exclude 'quorate-example*' --exclude '*-benches'
-          --exclude=quorate-{account,postgres,raft-peers,stored-data,tests}
+          --exclude=quorate-{account,client-tests,postgres,raft-peers,stored-data,tests,tour}

@@ -19,7 +19,7 @@ use self::host::{Host, Process, RETENTION, Wall};
 use super::{SECOND, SEED, network};
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "slow")]
+#[cfg_attr(debug_assertions, ignore = "simulation")]
 fn one_cluster_forms_and_always_recovers() {
     run_seeds(async |seed| {
         let mut world = World::new(seed).await;
@@ -35,7 +35,7 @@ fn one_cluster_forms_and_always_recovers() {
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "slow")]
+#[cfg_attr(debug_assertions, ignore = "simulation")]
 fn lost_majorities_form_no_second_cluster() {
     run_seeds(async |seed| {
         let mut world = World::new(seed).await;

@@ -264,13 +264,13 @@ fn scenario(run: &mut Run, cluster: Cluster, outcome: &Mutex<Crashes>) -> Result
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "slow")]
+#[cfg_attr(debug_assertions, ignore = "simulation")]
 fn every_crash_is_detected_in_time_and_no_suspicion_is_permanent() {
     check(Cluster::Large);
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "slow")]
+#[cfg_attr(debug_assertions, ignore = "simulation")]
 fn crashes_are_detected_when_messages_replace_heartbeats() {
     let (sent, due) = check(Cluster::WarmedUp);
     assert!(sent < due, "none was spared");
@@ -340,7 +340,7 @@ fn pauses(run: &mut Run) -> Result<(), Violation> {
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "slow")]
+#[cfg_attr(debug_assertions, ignore = "simulation")]
 fn a_paused_node_suspects_nobody_for_its_own_pause() {
     let seeds = Seeds::from_env(
         0..20,

@@ -16,7 +16,7 @@ macro_rules! passes {
             }
 
             #[test]
-            #[cfg_attr(debug_assertions, ignore = "slow")]
+            #[cfg_attr(debug_assertions, ignore = "simulation")]
             fn the_correct_application_passes() {
                 assert_passes($harness.seeds(0..100));
             }

@@ -37,7 +37,7 @@ async fn a_damaged_minority_heals_and_a_majority_stops() {
 }
 
 #[tokio::test]
-#[cfg_attr(debug_assertions, ignore = "slow")]
+#[cfg_attr(debug_assertions, ignore = "simulation")]
 async fn each_kind_of_file_gets_each_kind_of_damage_on_one_two_and_three_nodes() {
     run(Seeds::from_env(0..48, "").unwrap().range().collect()).await;
 }

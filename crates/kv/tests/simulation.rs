@@ -22,7 +22,7 @@ fn a_few_seeds_pass_and_replay() {
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "slow")]
+#[cfg_attr(debug_assertions, ignore = "simulation")]
 fn histories_are_strictly_serializable_and_watches_complete() {
     run_seeds(Seeds::from_env(0..200, "").unwrap().range());
 }

@@ -15,7 +15,7 @@ const REPLAY: &str =
 const PROBE: Duration = Duration::from_millis(100);
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "slow")]
+#[cfg_attr(debug_assertions, ignore = "simulation")]
 fn clusters_converge() {
     Seeds::from_env(0..100, REPLAY).unwrap().check(|run| scenario(run, None));
 }

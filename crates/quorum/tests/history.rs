@@ -207,25 +207,25 @@ fn check(keyspace: KeyspaceId, seeds: u64, faults: bool) {
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "slow")]
+#[cfg_attr(debug_assertions, ignore = "simulation")]
 fn registers_are_linearizable() {
     check(REGISTER, 40, false);
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "slow")]
+#[cfg_attr(debug_assertions, ignore = "simulation")]
 fn registers_are_linearizable_under_faults() {
     check(REGISTER, 60, true);
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "slow")]
+#[cfg_attr(debug_assertions, ignore = "simulation")]
 fn consensus_is_linearizable() {
     check(CONSENSUS, 40, false);
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "slow")]
+#[cfg_attr(debug_assertions, ignore = "simulation")]
 fn consensus_is_linearizable_under_faults() {
     check(CONSENSUS, 60, true);
 }

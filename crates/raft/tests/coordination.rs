@@ -317,7 +317,7 @@ async fn contend(member: Coordinator, mut rng: Rng, last: Arc<Mutex<Grants>>) {
 }
 
 #[tokio::test(start_paused = true)]
-#[cfg_attr(debug_assertions, ignore = "slow")]
+#[cfg_attr(debug_assertions, ignore = "simulation")]
 async fn holders_never_overlap_under_partitions_crashes_and_transfers() {
     for seed in 0..8 {
         println!("seed {seed}");

@@ -28,7 +28,7 @@ use self::world::{NODES, Service, World};
 use crate::store::ms;
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "slow")]
+#[cfg_attr(debug_assertions, ignore = "simulation")]
 fn no_key_is_lost_or_has_two_owners_and_ranges_with_a_majority_are_repaired() {
     if std::env::var_os("QUORATE_SEED").is_some() {
         tracing_subscriber::fmt().with_max_level(tracing::Level::DEBUG).without_time().init();

@@ -32,7 +32,7 @@ const UNHEALTHY_WITHIN: Duration = Duration::from_secs(5 + 2 * 3 + 1);
 const FAILOVER_MAX: Duration = Duration::from_secs(12);
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "slow")]
+#[cfg_attr(debug_assertions, ignore = "simulation")]
 fn clusters_stay_apart_and_safe_stops_cause_no_outage() {
     run_seeds(async |seed| {
         let (mut rng, is_named) = (Rng::from_seed(seed), seed % 3 > 0);

@@ -23,13 +23,13 @@ use crate::world::{Book, book};
 type View = BTreeMap<Bytes, Seen>;
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "slow")]
+#[cfg_attr(debug_assertions, ignore = "simulation")]
 fn sites_converge_under_faults() {
     seeds(0..200).check(|run| chaos(run, |_, _| {}));
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "slow")]
+#[cfg_attr(debug_assertions, ignore = "simulation")]
 fn sites_converge_with_small_caps_wrong_dates_and_damage_beside_a_dead_site() {
     seeds(0..100).check(extreme_chaos);
 }

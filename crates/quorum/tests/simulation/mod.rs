@@ -35,13 +35,13 @@ fn a_late_page_revives_no_deleted_value() {
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "slow")]
+#[cfg_attr(debug_assertions, ignore = "simulation")]
 fn a_store_keeps_its_invariants_under_faults() {
     Seeds::from_env(0..400, REPLAY).expect("seeds").check(|run| simulate(run, MODES));
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "slow")]
+#[cfg_attr(debug_assertions, ignore = "simulation")]
 fn sessions_on_causal_keys_see_causes_first() {
     let replay = "cargo test --release -p quorate-quorum --test integration simulation::sessions";
     Seeds::from_env(0..50, replay).expect("seeds").check(|run| simulate(run, &[CART_SESSIONS]));

@@ -20,7 +20,7 @@ fn a_few_seeds_pass() {
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "slow")]
+#[cfg_attr(debug_assertions, ignore = "simulation")]
 fn damage_is_never_served_and_a_minority_heals() {
     check(0..200);
 }

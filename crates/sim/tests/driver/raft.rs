@@ -133,7 +133,7 @@ async fn work(cluster: Cluster<Rafts>, recorder: Recorder, client: u64) {
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "slow")]
+#[cfg_attr(debug_assertions, ignore = "simulation")]
 fn rafts_driver_keeps_its_invariants() {
     let replay =
         "cargo test --release -p quorate-sim --features tokio --test integration driver::raft::rafts_driver";

@@ -176,7 +176,7 @@ async fn work(cluster: Cluster<Registers>, recorder: Recorder, client: u64) {
 const LAST: u64 = 1 << 40;
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "slow")]
+#[cfg_attr(debug_assertions, ignore = "simulation")]
 fn a_register_that_replicates_first_is_linearizable() {
     let seeds = Seeds::from_env(
         0..15,

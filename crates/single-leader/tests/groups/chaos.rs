@@ -129,14 +129,14 @@ fn chaos_among(
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "slow")]
+#[cfg_attr(debug_assertions, ignore = "simulation")]
 fn nothing_acknowledged_is_lost_in_lossless_failovers() {
     seeds(0..150).check(|run| chaos(run, Promotion::Lossless, |_| {}));
 }
 
 /// Disk losses with varying group sizes and acknowledgement modes.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "slow")]
+#[cfg_attr(debug_assertions, ignore = "simulation")]
 fn nothing_acknowledged_is_lost_among_more_nodes() {
     seeds(0..60).check(|run| {
         let nodes = run.swarm.pick("nodes", &[4u64, 5]);

@@ -34,13 +34,13 @@ struct Operator {
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "slow")]
+#[cfg_attr(debug_assertions, ignore = "simulation")]
 fn operator_errors_and_bit_flips_neither_lose_nor_invent_data() {
     seeds(0..800).check(|run| scenario(run, false));
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "slow")]
+#[cfg_attr(debug_assertions, ignore = "simulation")]
 fn damage_beside_a_dead_node_blocks_no_other_key() {
     seeds(0..100).check(|run| scenario(run, true));
 }
