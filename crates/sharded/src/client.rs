@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 #[cfg(feature = "serde")]
 use quorate_core::config::duration;
 use quorate_core::{Checkable, InvalidConfig, NodeId, Outcome, Rng};
@@ -141,25 +141,7 @@ impl<S: Shard> Client<S> {
         seed: impl AsRef<str>,
         config: &ClientConfig,
     ) -> Result<Self, InvalidConfig> {
-        config.check()?;
-        let seeds = Servers::from_seed(transport.clone(), seed)?;
-        let random =
-            || Draws::random().map_err(|error| InvalidConfig::new("simulation_seed", None::<u64>, error));
-        let rng =
-            Rng::from_seed(config.simulation_seed.map_or_else(|| random().map(|draws| draws.seed), Ok)?);
-        Ok(Self::new(Peers::new(transport, None, Some(Arc::new(seeds)), config.attempt_timeout), config, rng))
-    }
-
-    pub(crate) fn new(peers: Peers, config: &ClientConfig, rng: Rng) -> Self {
-        let shared = Shared {
-            nodes: Nodes::new(peers),
-            router: OnceCell::new(),
-            timeout: config.timeout,
-            turns: Semaphore::new(config.commands_max),
-            sessions: Mutex::new((Vec::new(), rng)),
-            clock: AtomicU64::new(0),
-        };
-        Self::of(Arc::new(shared))
+        Shared::connect(transport, seed.as_ref(), config).map(Self::of)
     }
 
     pub(crate) fn of(shared: Arc<Shared>) -> Self {
@@ -180,11 +162,7 @@ impl<S: Shard> Client<S> {
     pub async fn propose(&self, key: impl AsRef<[u8]>, command: S::Command) -> Result<S::Response, Error> {
         let version = S::required_version(&command);
         let (key, body) = self.0.prepare(key.as_ref(), command)?;
-        let (shared, attempts) = (Arc::clone(&self.0), Mutex::default());
-        let call = async move {
-            shared.within_timeout(&attempts, shared.propose(key, body, version, &attempts)).await
-        };
-        let response = detached(call).await?;
+        let response = detached(Arc::clone(&self.0).command(key, body, version)).await?;
         response.and_then(|bytes| decode(&bytes)).map_err(Error::ResponseLost)
     }
 
@@ -196,11 +174,7 @@ impl<S: Shard> Client<S> {
     #[doc(alias = "read")]
     pub async fn query(&self, key: impl AsRef<[u8]>, query: S::Query) -> Result<S::Answer, Error> {
         let (key, body) = self.0.prepare(key.as_ref(), query)?;
-        let (shared, attempts) = (Arc::clone(&self.0), Mutex::default());
-        let payload = Payload::Call { ticket: None, body, version: 0 };
-        let call =
-            async move { shared.within_timeout(&attempts, shared.send(&key, &payload, &attempts)).await };
-        Shared::answer(detached(call).await)
+        Shared::answer(detached(Arc::clone(&self.0).query(key, body)).await)
     }
 
     /// The range of `key` as this client last saw it, to group keys into batches. `None` before the first call.
@@ -214,7 +188,7 @@ impl<S: Shard> Client<S> {
     ///
     /// [`Error::Unavailable`] or [`Error::Refused`].
     pub async fn status(&self) -> Result<Status, Error> {
-        Ok(self.describe(&self.0.metadata().await?).await)
+        self.0.status().await
     }
 
     /// Like [`status`](Self::status), but it also works without a majority of the metadata group. After half of the timeout, it returns
@@ -224,15 +198,54 @@ impl<S: Shard> Client<S> {
     ///
     /// As for `status`.
     pub async fn last_known_status(&self) -> Result<Status, Error> {
-        if let Ok(current) = timeout(self.0.timeout / 2, self.0.metadata()).await {
-            return Ok(self.describe(&current?).await);
-        }
-        let view: Metadata = self.0.ask(&Request::View).await?;
-        Ok(Status { is_stale: true, ..Status::of(&view) })
+        self.0.last_known_status().await
+    }
+}
+
+// The work of a `Client` is done here, so that it is not compiled again for each shard type. The operator's calls also box their
+// futures, which are otherwise compiled in each crate that awaits them.
+impl Shared {
+    fn connect(
+        transport: Arc<dyn Transport>,
+        seed: &str,
+        config: &ClientConfig,
+    ) -> Result<Arc<Self>, InvalidConfig> {
+        config.check()?;
+        let seeds = Servers::from_seed(transport.clone(), seed)?;
+        let random =
+            || Draws::random().map_err(|error| InvalidConfig::new("simulation_seed", None::<u64>, error));
+        let rng =
+            Rng::from_seed(config.simulation_seed.map_or_else(|| random().map(|draws| draws.seed), Ok)?);
+        Ok(Self::new(Peers::new(transport, None, Some(Arc::new(seeds)), config.attempt_timeout), config, rng))
+    }
+
+    pub(crate) fn new(peers: Peers, config: &ClientConfig, rng: Rng) -> Arc<Self> {
+        Arc::new(Self {
+            nodes: Nodes::new(peers),
+            router: OnceCell::new(),
+            timeout: config.timeout,
+            turns: Semaphore::new(config.commands_max),
+            sessions: Mutex::new((Vec::new(), rng)),
+            clock: AtomicU64::new(0),
+        })
+    }
+
+    fn status(&self) -> BoxFuture<'_, Result<Status, Error>> {
+        Box::pin(async move { Ok(self.describe(&self.metadata().await?).await) })
+    }
+
+    fn last_known_status(&self) -> BoxFuture<'_, Result<Status, Error>> {
+        Box::pin(async move {
+            if let Ok(current) = timeout(self.timeout / 2, self.metadata()).await {
+                return Ok(self.describe(&current?).await);
+            }
+            let view: Metadata = self.ask(&Request::View).await?;
+            Ok(Status { is_stale: true, ..Status::of(&view) })
+        })
     }
 
     async fn describe(&self, metadata: &Metadata) -> Status {
-        let (mut status, peers) = (Status::of(metadata), &self.0.nodes.peers);
+        let (mut status, peers) = (Status::of(metadata), &self.nodes.peers);
         let report = async |node: NodeId| {
             (node, peers.call::<Reports>(node, &Request::Report).await.unwrap_or_default().led)
         };
@@ -250,9 +263,23 @@ impl<S: Shard> Client<S> {
         }
         status
     }
-}
 
-impl Shared {
+    async fn command(
+        self: Arc<Self>,
+        key: Bytes,
+        body: Bytes,
+        version: u32,
+    ) -> Result<Result<Bytes, String>, Error> {
+        let attempts = Mutex::default();
+        self.within_timeout(&attempts, self.propose(key, body, version, &attempts)).await
+    }
+
+    async fn query(self: Arc<Self>, key: Bytes, body: Bytes) -> Result<Served, Error> {
+        let attempts = Mutex::default();
+        let payload = Payload::Call { ticket: None, body, version: 0 };
+        self.within_timeout(&attempts, self.send(&key, &payload, &attempts)).await
+    }
+
     fn prepare(&self, key: &[u8], body: impl Serialize) -> Result<(Bytes, Bytes), Error> {
         let body = encode(&body).map_err(Error::Rejected)?;
         let call_bytes_max = self.nodes.peers.payload_bytes_max();

@@ -1,15 +1,18 @@
 //! A node: a replica of the metadata group, and of each range that the metadata assigns to it.
 
 mod admin;
+mod calls;
 mod coordinator;
 mod downloads;
 mod handlers;
 mod health;
 mod launcher;
 mod members;
+mod range_node;
 mod replacement;
 mod replicas;
 mod reports;
+mod shard_type;
 mod stop_checks;
 mod storage;
 pub(crate) mod trial;
@@ -22,7 +25,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use quorate_core::{Checkable, InvalidConfig, NodeId, Rng};
 use quorate_driver::handle::{Events, Handle, Observer, Publisher, Stop, Task, Unhealthy, Watch};
 use quorate_driver::network::Network;
@@ -40,6 +43,7 @@ use tokio::time::{Instant, sleep, timeout};
 use self::downloads::Downloads;
 use self::launcher::Launcher;
 use self::replicas::{Idle, METADATA_REPLICA, Replica};
+use self::shard_type::ShardType;
 use self::storage::Store;
 use crate::protocol::{PROTOCOL, Peers, ReplicaState, Reports};
 use crate::state::machine::{Entry, Machine};
@@ -58,21 +62,22 @@ use crate::{Client, ClientConfig, Config, Event, Shard, StartError, Status, clie
 #[doc(alias("node", "multi-raft"))]
 #[must_use = "the server stops when this is dropped"]
 pub struct Server<S: Shard> {
-    shared: Weak<Shared<S>>,
+    shared: Weak<Shared>,
     client: Client<S>,
     observer: Observer<Status, Event>,
     task: Task,
 }
 
 /// The state that a node's tasks share.
-pub(crate) struct Shared<S: Shard> {
+pub(crate) struct Shared {
     pub(crate) id: u64,
     pub(crate) config: Config,
+    shard_type: ShardType,
     pub(crate) peers: Peers,
     pub(crate) metadata: Node<Machine<Metadata>>,
     /// The metadata that this node has acted on. It is empty at first.
     pub(crate) view: watch::Sender<Arc<Metadata>>,
-    replicas: Mutex<BTreeMap<PartitionId, Replica<S>>>,
+    replicas: Mutex<BTreeMap<PartitionId, Replica>>,
     /// By group ID.
     idle: Mutex<BTreeMap<u64, Idle>>,
     /// The replicas that recoveries have left behind, by the ID of the new group.
@@ -100,6 +105,14 @@ pub(crate) struct Shared<S: Shard> {
     reserving: tokio::sync::Mutex<()>,
     /// Until then it may stop, and so starts no new replica.
     reserved_until: Mutex<Instant>,
+}
+
+/// The parts of a [`Server`] that has just started.
+struct Started {
+    shared: Weak<Shared>,
+    client: Arc<client::Shared>,
+    observer: Observer<Status, Event>,
+    task: Task,
 }
 
 /// Why a server stopped.
@@ -137,6 +150,41 @@ impl<S: Shard> Server<S> {
     where
         Log<D>: Sync,
     {
+        let store = Arc::new(storage::Groups::new(log, &config));
+        let Started { shared, client, observer, task } =
+            start(config, store, transport, ShardType::of::<S>()).await?;
+        Ok(Self { shared, client: Client::of(client), observer, task })
+    }
+
+    /// Waits until the server is [healthy](Handle::health), which may take until the other nodes have started. It is cancel
+    /// safe.
+    ///
+    /// # Errors
+    ///
+    /// If the server stops first.
+    pub async fn ready(&self) -> Result<(), Unhealthy> {
+        while self.health().is_err() {
+            if let Ok(stop) = timeout(READY_INTERVAL, self.stopped()).await {
+                return Err(Unhealthy::stopped(stop));
+            }
+        }
+        Ok(())
+    }
+
+    /// A client in this process. It reaches all ranges, and calls those on this node without the network.
+    pub fn client(&self) -> Client<S> {
+        self.client.clone()
+    }
+}
+
+/// The future is boxed, so that it is compiled here and not in each crate that starts a server.
+fn start(
+    config: Config,
+    store: Arc<dyn Store>,
+    transport: Arc<dyn Transport>,
+    shard_type: ShardType,
+) -> BoxFuture<'static, Result<Started, StartError>> {
+    Box::pin(async move {
         config.check()?;
         let (id, theirs) = (config.raft.node, transport.local().node);
         InvalidConfig::require(
@@ -148,27 +196,28 @@ impl<S: Shard> Server<S> {
         let detector = hot_spots::Detector::new(config.hot_spots.clone()).expect("the config was checked");
         let mut rng =
             Rng::from_seed(config.simulation_seed.map_or_else(|| Draws::random().map(|it| it.seed), Ok)?);
-        let store = Arc::new(storage::Groups::new(log, &config));
         let stored = store.stored();
         let first_replicas = Vec::from_iter(stored.iter().copied().filter(|id| *id != METADATA_REPLICA));
         let mut launcher =
             Launcher { node: id, groups: TransportGroups::new(transport.clone())?, store, rng: rng.fork() };
         let (mut raft, machine) = (config.of_metadata(), Machine::new(Metadata::default(), |_| {}));
         raft.seed.iter_mut().for_each(|seed| seed.may_bootstrap &= first_replicas.is_empty());
-        let metadata = launcher.start(raft, METADATA_REPLICA, machine).await.inspect_err(|error| {
-            if matches!(error, error::StartError::Misconfigured(Misconfiguration::Fenced)) {
-                tracing::error!("{FENCED}");
-            }
-        })?;
+        let metadata =
+            launcher.prepare(raft, METADATA_REPLICA).start(machine).await.inspect_err(|error| {
+                if matches!(error, error::StartError::Misconfigured(Misconfiguration::Fenced)) {
+                    tracing::error!("{FENCED}");
+                }
+            })?;
         let limits =
             ClientConfig { timeout: config.call_timeout.saturating_mul(5), ..ClientConfig::default() };
-        let shared = Arc::new_cyclic(|this: &Weak<Shared<S>>| {
+        let shared = Arc::new_cyclic(|this: &Weak<Shared>| {
             let peers = Peers::new(transport, Some(this.clone()), None, config.call_timeout);
             Shared {
                 id: id.get(),
-                client: Client::<S>::new(peers.clone(), &limits, rng.fork()).0,
+                client: client::Shared::new(peers.clone(), &limits, rng.fork()),
                 peers,
                 config,
+                shard_type,
                 metadata,
                 view: watch::Sender::default(),
                 replicas: Mutex::default(),
@@ -195,7 +244,8 @@ impl<S: Shard> Server<S> {
         };
         let network =
             Network::serve_clients(shared.peers.transport.clone(), PROTOCOL, |_, _| Ok(()), respond)?;
-        let (client, observer) = (Client::of(shared.client.clone()), shared.publisher.observer());
+        let client = shared.client.clone();
+        let observer = shared.publisher.observer();
         let weak = Arc::downgrade(&shared);
         let task = Task::spawn(|shutdown| async move {
             let result = tokio::select! {
@@ -213,31 +263,11 @@ impl<S: Shard> Server<S> {
                 if matches!(stop, Stop::TransportClosed) { Failure::TransportClosed } else { error }
             })
         });
-        Ok(Self { shared: weak, client, observer, task })
-    }
-
-    /// Waits until the server is [healthy](Handle::health), which may take until the other nodes have started. It is cancel
-    /// safe.
-    ///
-    /// # Errors
-    ///
-    /// If the server stops first.
-    pub async fn ready(&self) -> Result<(), Unhealthy> {
-        while self.health().is_err() {
-            if let Ok(stop) = timeout(READY_INTERVAL, self.stopped()).await {
-                return Err(Unhealthy::stopped(stop));
-            }
-        }
-        Ok(())
-    }
-
-    /// A client in this process. It reaches all ranges, and calls those on this node without the network.
-    pub fn client(&self) -> Client<S> {
-        self.client.clone()
-    }
+        Ok(Started { shared: weak, client, observer, task })
+    })
 }
 
-impl<S: Shard> Shared<S> {
+impl Shared {
     async fn run(self: &Arc<Self>, launcher: Launcher) -> Result<Infallible, BoxError> {
         let stopped = async {
             tokio::select! {
@@ -328,7 +358,7 @@ impl<S: Shard> Shared<S> {
             zone,
             boot: self.boot(),
             replicas: self.config.replicas,
-            version: S::APPLICATION_VERSION,
+            version: self.shard_type.version,
             is_new,
         })
         .await

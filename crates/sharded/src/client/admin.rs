@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use quorate_core::NodeId;
 use tokio::time::{Instant, sleep};
 
@@ -26,42 +27,7 @@ impl<S: Shard> Client<S> {
     /// The drain goes on if the future is dropped.
     #[doc(alias = "decommission")]
     pub async fn drain(&self, node: impl Into<NodeId>) -> Result<(), Error> {
-        let node = node.into();
-        let answer: Result<(), Rejection> =
-            self.0.ask(&Request::Drain(node.get())).await.map_err(in_doubt)?;
-        answer.map_err(|rejection| Error::Rejected(rejection.to_string()))?;
-        let mut unblocked_at = Instant::now();
-        loop {
-            let metadata: Metadata = self.0.ask(&Request::Metadata).await.map_err(in_doubt)?;
-            let status = Status::of(&metadata);
-            if status.node(node).is_none_or(|node| node.state == NodeState::Removed) {
-                return Ok(());
-            }
-            let mut left = status.ranges.iter().filter(|range| range.partition.replicas().contains(&node));
-            let first = left.clone().next().map(|range| range.partition.id());
-            // The status is late to show a majority of other voters than the map's.
-            if let Some(range) = first.filter(|_| left.all(|range| !range.has_majority)) {
-                // It never shows one that needs a node which the coordinator does not hear.
-                if unblocked_at.elapsed() >= self.0.timeout || !self.0.has_leader(&metadata, range).await {
-                    return Err(Error::DrainBlocked { node, range });
-                }
-            } else {
-                unblocked_at = Instant::now();
-            }
-            let is_short = |range: &RangeStatus| {
-                let holds = |other: &NodeId| range.partition.replicas().contains(other);
-                let usable = status
-                    .nodes
-                    .iter()
-                    .map(|it| it.id)
-                    .filter(|it| metadata.stays(*it) && (holds(it) || !metadata.is_outdated(*it)));
-                holds(&node) && usable.count() < metadata.replicas
-            };
-            if status.is_idle && status.ranges.iter().any(is_short) {
-                return Err(Error::DrainNeedsNode { node });
-            }
-            sleep(self.0.pause()).await;
-        }
+        self.0.drain(node.into()).await
     }
 
     /// Commits an application version in all ranges, in a cluster with `raft.manual_version_commit`. No node can then go back to an
@@ -73,39 +39,7 @@ impl<S: Shard> Client<S> {
     /// has not answered, has a dead node, or has failed the trial of its migration. Other ranges may have the version then.
     #[doc(alias = "finalize upgrade")]
     pub async fn commit_version(&self, version: u32) -> Result<(), Error> {
-        let mut metadata = self.0.metadata().await?;
-        let is_unready = |node: &&u64| {
-            metadata.replicas_on(**node) > 0
-                && (metadata.stays(**node) || metadata.answers(**node))
-                && (!metadata.answers(**node) || metadata.nodes[node].version < version)
-        };
-        if let Some(node) = metadata.nodes.keys().find(is_unready) {
-            return Err(Error::Rejected(format!("node {node} is down, or does not have version {version}")));
-        }
-        self.0.administer(Admin::CommitVersion(None)).await.map_err(in_doubt)?;
-        // A range that splits meanwhile passes on its old version.
-        let (mut committed, mut outcome) = (BTreeSet::new(), Ok(()));
-        loop {
-            let ranges = metadata.groups.iter().filter(|(_, group)| committed.insert(group.id));
-            let ranges = Vec::from_iter(ranges.map(|(range, _)| *range));
-            if ranges.is_empty() {
-                return outcome;
-            }
-            for range in ranges {
-                let result = match metadata.map().and_then(|map| map.get(range)) {
-                    Some(it) if !metadata.has_majority(it) => {
-                        Err(Error::Rejected("it has no majority".into()))
-                    }
-                    _ => self.0.administer(Admin::CommitVersion(Some((range, version)))).await,
-                };
-                let Err(error) = result else { continue };
-                outcome = outcome.and(Err(Error::Indeterminate(format!("range {range}: {}", error.cause()))));
-                if !matches!(error, Error::Rejected(_)) {
-                    return outcome;
-                }
-            }
-            metadata = self.0.metadata().await.map_err(in_doubt)?;
-        }
+        self.0.commit_version(version).await
     }
 
     /// Asks a node for its [`health`](crate::Handle::health).
@@ -130,6 +64,88 @@ impl<S: Shard> Client<S> {
 }
 
 impl Shared {
+    fn drain(&self, node: NodeId) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let answer: Result<(), Rejection> =
+                self.ask(&Request::Drain(node.get())).await.map_err(in_doubt)?;
+            answer.map_err(|rejection| Error::Rejected(rejection.to_string()))?;
+            let mut unblocked_at = Instant::now();
+            loop {
+                let metadata: Metadata = self.ask(&Request::Metadata).await.map_err(in_doubt)?;
+                let status = Status::of(&metadata);
+                if status.node(node).is_none_or(|node| node.state == NodeState::Removed) {
+                    return Ok(());
+                }
+                let mut left =
+                    status.ranges.iter().filter(|range| range.partition.replicas().contains(&node));
+                let first = left.clone().next().map(|range| range.partition.id());
+                // The status is late to show a majority of other voters than the map's.
+                if let Some(range) = first.filter(|_| left.all(|range| !range.has_majority)) {
+                    // It never shows one that needs a node which the coordinator does not hear.
+                    if unblocked_at.elapsed() >= self.timeout || !self.has_leader(&metadata, range).await {
+                        return Err(Error::DrainBlocked { node, range });
+                    }
+                } else {
+                    unblocked_at = Instant::now();
+                }
+                let is_short = |range: &RangeStatus| {
+                    let holds = |other: &NodeId| range.partition.replicas().contains(other);
+                    let usable = status
+                        .nodes
+                        .iter()
+                        .map(|it| it.id)
+                        .filter(|it| metadata.stays(*it) && (holds(it) || !metadata.is_outdated(*it)));
+                    holds(&node) && usable.count() < metadata.replicas
+                };
+                if status.is_idle && status.ranges.iter().any(is_short) {
+                    return Err(Error::DrainNeedsNode { node });
+                }
+                sleep(self.pause()).await;
+            }
+        })
+    }
+
+    fn commit_version(&self, version: u32) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let mut metadata = self.metadata().await?;
+            let is_unready = |node: &&u64| {
+                metadata.replicas_on(**node) > 0
+                    && (metadata.stays(**node) || metadata.answers(**node))
+                    && (!metadata.answers(**node) || metadata.nodes[node].version < version)
+            };
+            if let Some(node) = metadata.nodes.keys().find(is_unready) {
+                return Err(Error::Rejected(format!(
+                    "node {node} is down, or does not have version {version}"
+                )));
+            }
+            self.administer(Admin::CommitVersion(None)).await.map_err(in_doubt)?;
+            // A range that splits meanwhile passes on its old version.
+            let (mut committed, mut outcome) = (BTreeSet::new(), Ok(()));
+            loop {
+                let ranges = metadata.groups.iter().filter(|(_, group)| committed.insert(group.id));
+                let ranges = Vec::from_iter(ranges.map(|(range, _)| *range));
+                if ranges.is_empty() {
+                    return outcome;
+                }
+                for range in ranges {
+                    let result = match metadata.map().and_then(|map| map.get(range)) {
+                        Some(it) if !metadata.has_majority(it) => {
+                            Err(Error::Rejected("it has no majority".into()))
+                        }
+                        _ => self.administer(Admin::CommitVersion(Some((range, version)))).await,
+                    };
+                    let Err(error) = result else { continue };
+                    outcome =
+                        outcome.and(Err(Error::Indeterminate(format!("range {range}: {}", error.cause()))));
+                    if !matches!(error, Error::Rejected(_)) {
+                        return outcome;
+                    }
+                }
+                metadata = self.metadata().await.map_err(in_doubt)?;
+            }
+        })
+    }
+
     /// Reads the current metadata, and learns the nodes' addresses.
     pub(super) async fn metadata(&self) -> Result<Metadata, Error> {
         let metadata: Metadata = self.ask(&Request::Metadata).await?;

@@ -1,10 +1,11 @@
 //! Backs a cluster up to a file, and restores one from it.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use quorate_partition::PartitionId;
 use quorate_raft::recovery::NewFile;
 use tokio::time::{Instant, sleep};
@@ -37,20 +38,7 @@ impl<S: Shard> Client<S> {
     ///
     /// It leaves a complete file or none. A crash may leave a `.quorate-*.partial` file beside it.
     pub async fn backup_to(&self, path: impl AsRef<Path>) -> Result<(), Error> {
-        let (path, id) = (path.as_ref().to_owned(), lock(&self.0.sessions).1.next_u64());
-        let (failed, target) = (|error| file_error(&path, error), path.clone());
-        let create = move || {
-            NewFile::create(&target).and_then(|new| Ok((Writer::new(new.file.try_clone()?, id)?, new)))
-        };
-        let (mut writer, new) = blocking(false, create).await.map_err(failed)?;
-        let mut next = Some(Bytes::new());
-        while let Some(start) = next {
-            let part = self.0.copy_range(start).await?;
-            next = part.keys.end.clone();
-            writer = blocking(false, move || writer.append(&part).map(|()| writer)).await.map_err(failed)?;
-        }
-        drop(writer);
-        blocking(false, || new.finish()).await.map_err(failed)
+        self.0.backup_to(path.as_ref().to_owned()).await
     }
 
     /// Restores a backup into a new cluster of any size that has had no command. Start its servers with
@@ -65,36 +53,64 @@ impl<S: Shard> Client<S> {
     /// older program. After [`Error::Indeterminate`], which is also the error for a state that fails to decode or migrate, repeat the call
     /// with the same file. It resumes, and overwrites no range that is restored.
     pub async fn restore_from(&self, path: impl AsRef<Path>) -> Result<(), Error> {
-        let (path, source) = (path.as_ref(), path.as_ref().to_owned());
-        let verify = move || {
-            let parts: Result<(Vec<_>, BTreeSet<_>), _> = Reader::open(&source)?
-                .map(|part| part.map(|it| (it.keys.start, it.application_version)))
-                .collect();
-            Ok::<_, std::io::Error>((parts?, Reader::open(&source)?))
-        };
-        let ((starts, versions), reader) =
-            blocking(false, verify).await.map_err(|error| file_error(path, error))?;
-        check_target(&self.0.metadata().await?, reader.id, versions.last().copied().unwrap_or(0))?;
-        let restore =
-            |starts, is_finished| Admin::Restore(Restore { backup: reader.id, starts, is_finished });
-        let (finish, mut bytes) = (restore(BTreeSet::new(), true), 0);
-        let batches = Vec::from_iter(starts.split_inclusive(|start| {
-            bytes = if bytes < PAGE_BYTES / 2 { bytes } else { 0 } + start.len() + 16;
-            bytes >= PAGE_BYTES / 2
-        }));
-        for batch in batches {
-            self.0.administer(restore(batch.iter().cloned().collect(), false)).await.map_err(in_doubt)?;
-        }
-        let rest = async {
-            self.0.restore_ranges(path, reader).await?;
-            self.0.administer(finish).await.map(drop)
-        };
-        rest.await
-            .map_err(|error| Error::Indeterminate(format!("the restore is not finished: {}", error.cause())))
+        let path = path.as_ref();
+        self.0.restore_from(path).await
     }
 }
 
 impl Shared {
+    fn backup_to(&self, path: PathBuf) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let id = lock(&self.sessions).1.next_u64();
+            let (failed, target) = (|error| file_error(&path, error), path.clone());
+            let create = move || {
+                NewFile::create(&target).and_then(|new| Ok((Writer::new(new.file.try_clone()?, id)?, new)))
+            };
+            let (mut writer, new) = blocking(false, create).await.map_err(failed)?;
+            let mut next = Some(Bytes::new());
+            while let Some(start) = next {
+                let part = self.copy_range(start).await?;
+                next = part.keys.end.clone();
+                writer =
+                    blocking(false, move || writer.append(&part).map(|()| writer)).await.map_err(failed)?;
+            }
+            drop(writer);
+            blocking(false, || new.finish()).await.map_err(failed)
+        })
+    }
+
+    fn restore_from<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let source = path.to_owned();
+            let verify = move || {
+                let parts: Result<(Vec<_>, BTreeSet<_>), _> = Reader::open(&source)?
+                    .map(|part| part.map(|it| (it.keys.start, it.application_version)))
+                    .collect();
+                Ok::<_, std::io::Error>((parts?, Reader::open(&source)?))
+            };
+            let ((starts, versions), reader) =
+                blocking(false, verify).await.map_err(|error| file_error(path, error))?;
+            check_target(&self.metadata().await?, reader.id, versions.last().copied().unwrap_or(0))?;
+            let restore =
+                |starts, is_finished| Admin::Restore(Restore { backup: reader.id, starts, is_finished });
+            let (finish, mut bytes) = (restore(BTreeSet::new(), true), 0);
+            let batches = Vec::from_iter(starts.split_inclusive(|start| {
+                bytes = if bytes < PAGE_BYTES / 2 { bytes } else { 0 } + start.len() + 16;
+                bytes >= PAGE_BYTES / 2
+            }));
+            for batch in batches {
+                self.administer(restore(batch.iter().cloned().collect(), false)).await.map_err(in_doubt)?;
+            }
+            let rest = async {
+                self.restore_ranges(path, reader).await?;
+                self.administer(finish).await.map(drop)
+            };
+            rest.await.map_err(|error| {
+                Error::Indeterminate(format!("the restore is not finished: {}", error.cause()))
+            })
+        })
+    }
+
     /// The contents from `start` to the end of its range. A download that fails begins again.
     async fn copy_range(&self, start: Bytes) -> Result<Part, Error> {
         let mut first_failure = None;

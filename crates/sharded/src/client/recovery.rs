@@ -1,7 +1,7 @@
 //! Recovers a range that has lost its majority.
 
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use quorate_partition::{PartitionId, Step};
 use tokio::time::{Instant, sleep};
 
@@ -65,37 +65,41 @@ impl<S: Shard> Client<S> {
 }
 
 impl Shared {
-    async fn recover(&self, range: PartitionId, remedy: Remedy) -> Result<(), Error> {
-        let start = Instant::now();
-        let first = loop {
-            match self.begin_recovery(&self.metadata().await?, range, remedy).await {
-                Err(Error::Unavailable(_)) if start.elapsed() < self.timeout => sleep(self.pause()).await,
-                result => break result?,
+    fn recover(&self, range: PartitionId, remedy: Remedy) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let start = Instant::now();
+            let first = loop {
+                match self.begin_recovery(&self.metadata().await?, range, remedy).await {
+                    Err(Error::Unavailable(_)) if start.elapsed() < self.timeout => sleep(self.pause()).await,
+                    result => break result?,
+                }
+            };
+            let (Some(mut source), start) = (first, Instant::now()) else { return Ok(()) };
+            loop {
+                let metadata = self.metadata().await.map_err(in_doubt)?;
+                if metadata.recoveries.source(range).is_none() {
+                    break;
+                } else if start.elapsed() >= self.timeout {
+                    let cause = format!("range {range} does not serve yet; check the health of its nodes");
+                    return Err(Error::Indeterminate(cause));
+                }
+                // The copy may have panicked, or be lost.
+                match self.begin_recovery(&metadata, range, remedy).await {
+                    Ok(next) => source = next.unwrap_or(source),
+                    Err(Error::Unavailable(_)) => {}
+                    Err(error) => return Err(Error::Indeterminate(error.cause().to_string())),
+                }
+                sleep(self.pause()).await;
             }
-        };
-        let (Some(mut source), start) = (first, Instant::now()) else { return Ok(()) };
-        loop {
-            let metadata = self.metadata().await.map_err(in_doubt)?;
-            if metadata.recoveries.source(range).is_none() {
-                break;
-            } else if start.elapsed() >= self.timeout {
-                let cause = format!("range {range} does not serve yet; check the health of its nodes");
-                return Err(Error::Indeterminate(cause));
+            match (remedy, source) {
+                (Remedy::Skip(index), Source::Copy { node, skip: None, .. }) => {
+                    Err(Error::Rejected(format!(
+                        "node {node} has applied entry {index} without a panic, and the range serves from its copy"
+                    )))
+                }
+                _ => Ok(()),
             }
-            // The copy may have panicked, or be lost.
-            match self.begin_recovery(&metadata, range, remedy).await {
-                Ok(next) => source = next.unwrap_or(source),
-                Err(Error::Unavailable(_)) => {}
-                Err(error) => return Err(Error::Indeterminate(error.cause().to_string())),
-            }
-            sleep(self.pause()).await;
-        }
-        match (remedy, source) {
-            (Remedy::Skip(index), Source::Copy { node, skip: None, .. }) => Err(Error::Rejected(format!(
-                "node {node} has applied entry {index} without a panic, and the range serves from its copy"
-            ))),
-            _ => Ok(()),
-        }
+        })
     }
 
     /// Also covers the other range of a running split or merge, without which the range cannot serve. Returns `None` for a range with a

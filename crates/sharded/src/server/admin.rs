@@ -5,17 +5,15 @@ use quorate_raft::error::AdminError;
 use quorate_raft::{Node, SerdeStateMachine, StateMachine};
 
 use super::Shared;
-use super::replicas::RangeNode;
-use crate::Shard;
+use super::range_node::{Control, RangeNode};
 use crate::protocol::{Acted, Action, Admin};
 use crate::server::coordinator::group::Group;
-use crate::state::machine::Entry;
 use crate::state::metadata::recovery::{Source, no_copy};
 use crate::state::metadata::{self, Metadata, Rejection, Restore, recovery};
-use crate::state::range::{Applied, Command, NOT_EMPTY, RestoreStep};
+use crate::state::range::{Applied, NOT_EMPTY, RestoreStep};
 use crate::types::blocking::blocking;
 
-impl<S: Shard> Shared<S> {
+impl Shared {
     pub(super) async fn administer(&self, request: Admin) -> Result<Acted, BoxError> {
         let verdict = |result: Result<(), String>| result.map_or_else(Acted::Refused, |()| Acted::Done);
         match request {
@@ -88,7 +86,7 @@ impl<S: Shard> Shared<S> {
     /// Answers `Done` once the range has been restored, or has closed.
     pub(super) async fn restore_replica(
         &self,
-        node: RangeNode<S>,
+        node: RangeNode,
         mut step: RestoreStep,
     ) -> Result<Acted, BoxError> {
         // The client goes on from what was imported.
@@ -98,25 +96,23 @@ impl<S: Shard> Shared<S> {
         }
         let is_inline = self.config.simulation_seed.is_some();
         let (is_close, digest) = (matches!(step, RestoreStep::Close), step.digest());
+        let check_part = self.shard_type.check_part;
         let work = async move {
             if let RestoreStep::Install(digest) = step {
                 // A state that the program cannot take would stop all replicas.
-                let read = move |range: &crate::state::range::Range<S>| {
-                    range.awaits_restore().then(|| range.imported_part(digest))
-                };
-                let Some(part) = node.read(move |range| read(range)).await?.transpose()? else {
+                let read =
+                    node.read(move |range| range.awaits_restore().then(|| range.imported_part(digest)));
+                let Some(part) = read.await?.transpose()? else {
                     return Ok(Acted::Done);
                 };
                 let version = node.status().application_version;
-                if let Err(cause) =
-                    blocking(is_inline, move || part.rehearse::<S>(version, true).map(drop)).await
-                {
+                if let Err(cause) = blocking(is_inline, move || check_part(&part, version)).await {
                     return Ok(Acted::Refused(format!(
                         "this program cannot take the backup's state: {cause}"
                     )));
                 }
             }
-            match node.propose(Entry::new(Command::Restore(step))).await? {
+            match node.control(Control::Restore(step)).await? {
                 Applied::HandedOver(Err(cause)) if is_close => Ok(Acted::Refused(cause)),
                 Applied::HandedOver(Err(cause)) => Err(cause.into()),
                 _ => {

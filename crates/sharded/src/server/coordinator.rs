@@ -23,11 +23,10 @@ use tokio::time::{Instant, sleep};
 use self::group::Group;
 use self::monitor::Monitor;
 use self::steps::Steps;
-use crate::Shard;
 use crate::server::Shared;
 use crate::state::metadata::{self, Command, State};
 
-pub(crate) async fn run<S: Shard>(server: &Arc<Shared<S>>) -> Result<Infallible, BoxError> {
+pub(crate) async fn run(server: &Arc<Shared>) -> Result<Infallible, BoxError> {
     loop {
         server.metadata.wait(|status| status.role == RoleKind::Leader).await?;
         tokio::select! {
@@ -38,7 +37,7 @@ pub(crate) async fn run<S: Shard>(server: &Arc<Shared<S>>) -> Result<Infallible,
     }
 }
 
-async fn coordinate<S: Shard>(server: &Arc<Shared<S>>) -> Result<Infallible, BoxError> {
+async fn coordinate(server: &Arc<Shared>) -> Result<Infallible, BoxError> {
     server.view.subscribe().wait_for(|view| view.catalog.is_some() && server.is_registered(view)).await?;
     let executor = Executor::new(Steps(server.clone()), server.config.executor.clone())?.on_event(|event| {
         match event.kind {
@@ -61,8 +60,8 @@ async fn coordinate<S: Shard>(server: &Arc<Shared<S>>) -> Result<Infallible, Box
     }
 }
 
-async fn repeat<S: Shard, F: Future<Output = Result<(), BoxError>>>(
-    server: &Shared<S>,
+async fn repeat<F: Future<Output = Result<(), BoxError>>>(
+    server: &Shared,
     round: impl Fn() -> F,
 ) -> Infallible {
     loop {
@@ -74,7 +73,7 @@ async fn repeat<S: Shard, F: Future<Output = Result<(), BoxError>>>(
 }
 
 /// A drained node that answers leaves the metadata group by itself, so that the autopilot does not add it again.
-async fn remove_drained_nodes<S: Shard>(server: &Shared<S>) -> Result<(), BoxError> {
+async fn remove_drained_nodes(server: &Shared) -> Result<(), BoxError> {
     let view = server.view();
     for (&node, _) in
         view.nodes.iter().filter(|(node, it)| it.state == State::Draining && view.is_drained(**node))
@@ -89,9 +88,9 @@ async fn remove_drained_nodes<S: Shard>(server: &Shared<S>) -> Result<(), BoxErr
 }
 
 /// Submits the next plan, if the latest has ended or is stuck.
-async fn rebalance<S: Shard>(
-    server: &Shared<S>,
-    executor: &RunningExecutor<Steps<S>>,
+async fn rebalance(
+    server: &Shared,
+    executor: &RunningExecutor<Steps>,
     monitor: &Monitor,
 ) -> Result<(), BoxError> {
     let view = server.view();

@@ -9,7 +9,6 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use super::Shared;
-use crate::Shard;
 use crate::protocol::{Acted, Served, Target};
 use crate::state::range::{Page, Part};
 use crate::types::blocking::{blocking, lock};
@@ -37,7 +36,7 @@ impl Downloads {
     }
 }
 
-impl<S: Shard> Shared<S> {
+impl Shared {
     /// Answers before the copy is made, which may take longer than a call.
     pub(super) async fn start_download(&self, target: Target, key: Bytes) -> Served {
         let node = match self.admit(target, &key).await {
@@ -45,7 +44,7 @@ impl<S: Shard> Shared<S> {
             Err(redirect) => return Served::Redirect(redirect),
         };
         let asked = key.clone();
-        match node.read(move |range| range.keys_around(&asked).is_some()).await {
+        match node.read(move |range| range.serves(&asked)).await {
             Ok(true) => {}
             Ok(false) => return self.elsewhere(&key),
             Err(_) => return Served::Redirect(Redirect::Unavailable),
@@ -57,11 +56,12 @@ impl<S: Shard> Shared<S> {
         }
         downloads.0.insert(id, Download { part, used: Instant::now() });
         let is_inline = self.config.simulation_seed.is_some();
+        let starting_at = self.shard_type.part_starting_at;
         tokio::spawn(async move {
             let asked = key.clone();
             let part = match node.read(move |range| range.part(&asked)).await {
                 Ok(Some(part)) => {
-                    blocking(is_inline, || part?.starting_at::<S>(key)).await.map_err(Failure::Lasting)
+                    blocking(is_inline, move || starting_at(part?, key)).await.map_err(Failure::Lasting)
                 }
                 Ok(None) => Err(Failure::Passing("the range has split or merged".to_owned())),
                 Err(error) => Err(Failure::Passing(error.to_string())),

@@ -1,35 +1,29 @@
 //! Answers the calls of clients and of the coordinator.
 
-use std::fmt::Display;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use quorate_core::schema::Dropped;
-use quorate_core::{NodeId, Outcome};
+use quorate_core::NodeId;
 use quorate_partition::{BoxError, Redirect, Step};
-use quorate_raft::ProposeError;
-use quorate_transport::{Access, Body, Incoming, SelfDescribing, Status, StatusCode};
+use quorate_transport::{Access, Body, Incoming, Status, StatusCode};
 use tokio::time::timeout;
 
 use super::Shared;
-use super::admin::commit_version;
-use super::replicas::RangeNode;
-use crate::Shard;
+use super::calls::Call;
+use super::range_node::{Control, RangeNode};
 use crate::protocol::{
     Acted, Action, Directory, LOWER_VERSION, Local, Request, Served, Target, frame, unframe,
 };
-use crate::state::machine::Entry;
 use crate::state::metadata::recovery::Source;
 use crate::state::metadata::{self, Metadata, Rejection};
-use crate::state::range::{Applied, Command, Handover, Ticket};
+use crate::state::range::{Applied, Handover};
 use crate::types::blocking::lock;
-use crate::types::codec::{cause, decode, encode};
-use crate::types::shard::catch_panic;
+use crate::types::codec::{decode, encode};
 
 /// Answers a call from another process, if it is for this cluster and the caller's credential allows it.
-pub(super) async fn respond<S: Shard>(
-    server: Weak<Shared<S>>,
+pub(super) async fn respond(
+    server: Weak<Shared>,
     from: NodeId,
     Incoming { access, body, .. }: Incoming,
 ) -> Result<Body, Status> {
@@ -57,135 +51,77 @@ pub(super) async fn respond<S: Shard>(
     server.metadata.answer_pinned(body, answer).await
 }
 
-impl<S: Shard> Local for Shared<S> {
+impl Local for Shared {
     /// An error tells the caller that the outcome is unknown.
     fn answer(
         self: Arc<Self>,
         from: Option<NodeId>,
         request: Request,
     ) -> BoxFuture<'static, Result<Bytes, BoxError>> {
-        Box::pin(async move {
-            let view = self.view();
-            let is_node = from.is_some_and(|from| view.nodes.contains_key(&from.get()));
-            let may_administer = self.config.remote_admin || is_node;
-            if matches!(request, Request::Report) && from.is_some() {
-                *lock(&self.coordinator) = from;
+        let call = match request {
+            Request::Call { target, key, ticket, body } => Call { target, key, ticket, body, version: 0 },
+            Request::VersionedCall { version, target, key, ticket, body } => {
+                Call { target, key, ticket: Some(ticket), body, version }
             }
-            let map = || {
-                view.map().ok_or_else(|| self.health().err().map(|why| why.to_string()).unwrap_or_default())
-            };
-            Ok(match request {
-                Request::Call { target, key, ticket, body } => {
-                    encode(&self.serve(target, key, ticket, &body, 0).await?)
-                }
-                Request::VersionedCall { version, target, key, ticket, body } => {
-                    encode(&self.serve(target, key, Some(ticket), &body, version).await?)
-                }
-                Request::Map => encode(&Directory { map: map()?, nodes: view.directory() }),
-                Request::Delta(since) => {
-                    encode(&Directory { map: map()?.delta_since(since), nodes: view.directory() })
-                }
-                Request::Metadata => encode(&self.metadata.read(|metadata| Metadata::clone(metadata)).await?),
-                Request::View => encode(map().map(|_| &*view)?),
-                Request::Drain(node) if may_administer => {
-                    encode(&self.propose(metadata::Command::Drain { node, is_closing: true }).await?)
-                }
-                Request::Drain(_) => encode(&Err::<(), _>(Rejection::Forbidden)),
-                Request::Report if self.is_registered(&view) => encode(&*lock(&self.reports)),
-                Request::Report => return Err("this node is still starting".into()),
-                Request::Replica(group) => {
-                    encode(&self.replica_state(group).ok_or("this node has yet to start its replica")?)
-                }
-                Request::Backup { target, key } if may_administer => {
-                    encode(&self.start_download(target, key).await)
-                }
-                Request::Backup { .. } => encode(&Served::Rejected(FORBIDDEN.to_owned())),
-                Request::Admin(request) if may_administer => encode(&self.administer(request).await?),
-                Request::Admin(_) => encode(&Acted::Refused(FORBIDDEN.to_owned())),
-                Request::IsReserving => encode(&self.reserving.try_lock().is_err()),
-                Request::Act(group, action) if is_node => encode(&self.act(group, action).await?),
-                // A client gets no data from this read, but learns whether the leader has a majority.
-                Request::Act(group, read @ Action::Salvage { bytes_max: 0, .. }) => {
-                    encode(&self.act(group, read).await.map(|_| Acted::Done)?)
-                }
-                Request::Act(..) => return Err("only the cluster's nodes may change a range".into()),
-            }?)
-        })
+            request => return Box::pin(self.answer_other(from, request)),
+        };
+        let answer = self.shard_type.answer;
+        answer(self, call)
     }
 }
 
-impl<S: Shard> Shared<S> {
-    async fn serve(
-        &self,
-        target: Target,
-        key: Bytes,
-        ticket: Option<Ticket>,
-        body: &[u8],
-        version: u32,
-    ) -> Result<Served, BoxError> {
-        let node = match self.admit(target, &key).await {
-            Ok(node) => node,
-            Err(redirect) => return Ok(Served::Redirect(redirect)),
-        };
-        let served = match ticket {
-            Some(_) if version > S::APPLICATION_VERSION => {
-                Served::needs_version(version, node.status().application_version)
-            }
-            Some(_) => match decode_command::<S>(body) {
-                Ok(command) => {
-                    self.apply(&node, &key, Command::Apply { key: key.clone(), ticket, command }).await?
-                }
-                Err(cause) => {
-                    Served::Rejected(format!("the command does not fit the server's type: {cause}"))
-                }
-            },
-            None => match decode(body) {
-                Ok(query) => self.query(&node, key, query).await,
-                Err(cause) => Served::Rejected(format!("the query does not fit the server's type: {cause}")),
-            },
-        };
-        Ok(match (served, self.peers.payload_bytes_max()) {
-            (Served::Done { clock, result: Ok(bytes) }, max) if bytes.len() > max => Served::Done {
-                clock,
-                result: Err(format!("the result has {} bytes, over the limit of {max}", bytes.len())),
-            },
-            (served, _) => served,
-        })
-    }
-
-    async fn apply(
-        &self,
-        node: &RangeNode<S>,
-        key: &[u8],
-        command: Command<S::Command>,
-    ) -> Result<Served, BoxError> {
-        Ok(match node.propose(Entry::new(command)).await {
-            Ok(Applied::Done { clock, response }) => Served::Done { clock, result: response },
-            Ok(Applied::Expired { clock }) => Served::Expired { clock },
-            Ok(_) => self.elsewhere(key),
-            Err(ProposeError::VersionRequired { required, current, .. }) => {
-                Served::needs_version(required, current)
-            }
-            Err(error @ (ProposeError::TooLarge { .. } | ProposeError::Encode(_))) => {
-                Served::Rejected(error.to_string().trim_start_matches("not done: ").to_owned())
-            }
-            Err(error) if error.outcome() == Outcome::NotDone => unavailable(error),
-            Err(error) => return Err(error.into()),
-        })
-    }
-
-    async fn query(&self, node: &RangeNode<S>, key: Bytes, query: S::Query) -> Served {
-        let asked = key.clone();
-        match node.read(move |range| catch_panic("query", || range.query(&asked, query))).await {
-            Ok(Ok(Some(answer))) => Served::Done { clock: 0, result: encode(&answer) },
-            Ok(Ok(None)) => self.elsewhere(&key),
-            Ok(Err(panic)) => Served::Rejected(panic),
-            Err(error) => unavailable(error),
+impl Shared {
+    /// Answers a request that is neither a command nor a query.
+    async fn answer_other(
+        self: Arc<Self>,
+        from: Option<NodeId>,
+        request: Request,
+    ) -> Result<Bytes, BoxError> {
+        let view = self.view();
+        let is_node = from.is_some_and(|from| view.nodes.contains_key(&from.get()));
+        let may_administer = self.config.remote_admin || is_node;
+        if matches!(request, Request::Report) && from.is_some() {
+            *lock(&self.coordinator) = from;
         }
+        let map =
+            || view.map().ok_or_else(|| self.health().err().map(|why| why.to_string()).unwrap_or_default());
+        Ok(match request {
+            Request::Call { .. } | Request::VersionedCall { .. } => {
+                unreachable!("the shard type answers these")
+            }
+            Request::Map => encode(&Directory { map: map()?, nodes: view.directory() }),
+            Request::Delta(since) => {
+                encode(&Directory { map: map()?.delta_since(since), nodes: view.directory() })
+            }
+            Request::Metadata => encode(&self.metadata.read(|metadata| Metadata::clone(metadata)).await?),
+            Request::View => encode(map().map(|_| &*view)?),
+            Request::Drain(node) if may_administer => {
+                encode(&self.propose(metadata::Command::Drain { node, is_closing: true }).await?)
+            }
+            Request::Drain(_) => encode(&Err::<(), _>(Rejection::Forbidden)),
+            Request::Report if self.is_registered(&view) => encode(&*lock(&self.reports)),
+            Request::Report => return Err("this node is still starting".into()),
+            Request::Replica(group) => {
+                encode(&self.replica_state(group).ok_or("this node has yet to start its replica")?)
+            }
+            Request::Backup { target, key } if may_administer => {
+                encode(&self.start_download(target, key).await)
+            }
+            Request::Backup { .. } => encode(&Served::Rejected(FORBIDDEN.to_owned())),
+            Request::Admin(request) if may_administer => encode(&self.administer(request).await?),
+            Request::Admin(_) => encode(&Acted::Refused(FORBIDDEN.to_owned())),
+            Request::IsReserving => encode(&self.reserving.try_lock().is_err()),
+            Request::Act(group, action) if is_node => encode(&self.act(group, action).await?),
+            // A client gets no data from this read, but learns whether the leader has a majority.
+            Request::Act(group, read @ Action::Salvage { bytes_max: 0, .. }) => {
+                encode(&self.act(group, read).await.map(|_| Acted::Done)?)
+            }
+            Request::Act(..) => return Err("only the cluster's nodes may change a range".into()),
+        }?)
     }
 
     /// Finds the replica for a call. Whether it serves the key is decided later, in the order of its log.
-    pub(super) async fn admit(&self, target: Target, key: &[u8]) -> Result<RangeNode<S>, Redirect> {
+    pub(super) async fn admit(&self, target: Target, key: &[u8]) -> Result<RangeNode, Redirect> {
         let metadata = self.view();
         let owner = metadata
             .map()
@@ -245,7 +181,7 @@ impl<S: Shard> Shared<S> {
             }
             Action::HandOver(epoch, handover) => {
                 let digest = if let Handover::Import(page) = &handover { Some(page.digest) } else { None };
-                match (node.propose(Entry::new(Command::Handover(epoch, handover))).await?, digest) {
+                match (node.control(Control::Handover(epoch, handover)).await?, digest) {
                     (Applied::HandedOver(Err(cause)), _) => Err(cause.into()),
                     (_, Some(digest)) => {
                         Ok(Acted::Imported(node.local(move |range| range.imported(digest)).await?))
@@ -264,7 +200,7 @@ impl<S: Shard> Shared<S> {
             Action::Reconfigure => self.reconfigure(&node, group).await,
             Action::Assume(assumption) => {
                 let is_copy = matches!(assumption.source, Some(Source::Copy { .. }));
-                node.propose(Entry::new(Command::Assume(assumption))).await?;
+                node.control(Control::Assume(assumption)).await?;
                 // The new replicas then start after any entry at which their programs have panicked.
                 if is_copy {
                     node.snapshot().await?;
@@ -272,21 +208,9 @@ impl<S: Shard> Shared<S> {
                 Ok(Acted::Done)
             }
             Action::Restore(step) => self.restore_replica(node, step).await,
-            Action::CommitVersion(version) => commit_version(&node, version).await,
+            Action::CommitVersion(version) => node.ensure_version(version).await,
         }
     }
-}
-
-/// The log gets the command as this program encodes it, so a field that its type lacks would be lost.
-fn decode_command<S: Shard>(body: &[u8]) -> Result<S::Command, String> {
-    let mut dropped = Dropped::new(S::SCHEMA);
-    let command = SelfDescribing::new().decode_noting(body, &mut dropped).map_err(cause)?;
-    dropped.enforce::<S::Command>().map(|()| command)
-}
-
-fn unavailable(error: impl Display) -> Served {
-    tracing::debug!(%error, "a call was not executed");
-    Served::Redirect(Redirect::Unavailable)
 }
 
 const FORBIDDEN: &str = "a remote client can administer only servers that set `Config::remote_admin`";

@@ -7,12 +7,11 @@ use quorate_partition::Step;
 use quorate_raft::status::Availability;
 
 use super::{STARTING, Shared};
-use crate::Shard;
 use crate::state::metadata::Metadata;
 use crate::state::metadata::recovery::Source;
 use crate::types::blocking::lock;
 
-impl<S: Shard> Shared<S> {
+impl Shared {
     pub(super) fn health(&self) -> Result<(), Unhealthy> {
         let view = self.view();
         if view.is_drained(self.id) {
@@ -85,7 +84,7 @@ impl<S: Shard> Shared<S> {
         lock(&self.replicas).iter_mut().find_map(|(range, replica)| {
             let status = replica.node.status();
             replica.has_tried_migration |= status.availability == Availability::Ready
-                || status.application_version >= S::APPLICATION_VERSION;
+                || status.application_version >= self.shard_type.version;
             let has_majority =
                 || view.map().and_then(|map| map.get(*range)).is_some_and(|it| view.has_majority(it));
             let is_faulty = status.has_failed_migration

@@ -7,14 +7,14 @@ use quorate_driver::handle::Publisher;
 use quorate_partition::PartitionId;
 use quorate_raft::config::Draws;
 use quorate_raft::error::StartError;
-use quorate_raft::links::TransportGroups;
+use quorate_raft::links::{Links, TransportGroups};
 use quorate_raft::recovery::{self, Founding, RecoveryError, offline};
 use quorate_raft::status::{Event as RaftEvent, StopReason};
 use quorate_raft::storage::StorageError;
 use quorate_raft::{Config, Node, StateMachine};
 use tokio::sync::broadcast::error::RecvError;
 
-use super::storage::Store;
+use super::storage::{ReplicaStorage, Store};
 use crate::protocol::ReplicaState;
 use crate::types::blocking::blocking;
 use crate::{Event, Status};
@@ -26,16 +26,25 @@ pub(super) struct Launcher {
     pub(super) rng: Rng,
 }
 
+/// All that a replica starts with, except for its state machine.
+pub(super) struct Launch {
+    config: Config,
+    storage: ReplicaStorage,
+    links: Arc<dyn Links>,
+    draws: Draws,
+}
+
+impl Launch {
+    pub(super) async fn start<M: StateMachine>(self, machine: M) -> Result<Node<M>, StartError> {
+        Node::start_with(self.config, self.storage, machine, self.links, self.draws).await
+    }
+}
+
 impl Launcher {
-    pub(super) async fn start<M: StateMachine>(
-        &mut self,
-        config: Config,
-        replica: u64,
-        machine: M,
-    ) -> Result<Node<M>, StartError> {
+    pub(super) fn prepare(&mut self, config: Config, replica: u64) -> Launch {
         let links = Arc::new(self.groups.links(config.group));
         let draws = Draws { boot: self.rng.next_u64().into(), seed: self.rng.next_u64() };
-        Node::start_with(config, self.store.open(replica), machine, links, draws).await
+        Launch { config, storage: self.store.open(replica), links, draws }
     }
 
     /// Returns the replica's store ID, and whether it has a log.

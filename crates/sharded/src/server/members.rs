@@ -12,13 +12,12 @@ use quorate_raft::members::{Change, MemberRole, Members};
 use tokio::time::{sleep, timeout};
 
 use super::Shared;
-use super::replicas::RangeNode;
-use crate::Shard;
+use super::range_node::RangeNode;
 use crate::protocol::{Acted, ReplicaState, Request};
 use crate::state::metadata::{Command, Group, Metadata, recovery};
 
 /// Tends the groups that this node leads.
-pub(super) async fn maintain<S: Shard>(server: &Shared<S>) -> Result<Infallible, BoxError> {
+pub(super) async fn maintain(server: &Shared) -> Result<Infallible, BoxError> {
     // The epoch at which each group was last seen with all its voters.
     let mut complete = BTreeMap::new();
     loop {
@@ -35,13 +34,13 @@ pub(super) async fn maintain<S: Shard>(server: &Shared<S>) -> Result<Infallible,
     }
 }
 
-impl<S: Shard> Shared<S> {
+impl Shared {
     /// Returns the range and its epoch if its group has all its voters.
     async fn tend(
         &self,
         view: &Metadata,
         id: PartitionId,
-        node: RangeNode<S>,
+        node: RangeNode,
         complete_at: Option<u64>,
     ) -> Option<(PartitionId, u64)> {
         let is_ready = |group: &&Group| group.bootstrapper.is_none() && view.recoveries.source(id).is_none();
@@ -87,7 +86,7 @@ impl<S: Shard> Shared<S> {
 
     /// The version is read first, and each step commits a change before the metadata moves on. So a change that was derived
     /// from an outdated step fails its version check.
-    pub(super) async fn reconfigure(&self, node: &RangeNode<S>, group: u64) -> Result<Acted, BoxError> {
+    pub(super) async fn reconfigure(&self, node: &RangeNode, group: u64) -> Result<Acted, BoxError> {
         let members = node.members().await?;
         let version = members.version;
         let read = move |metadata: &Metadata| {
@@ -118,7 +117,7 @@ impl<S: Shard> Shared<S> {
     /// panics at an entry would cost the range its majority.
     async fn may_vote(
         &self,
-        node: &RangeNode<S>,
+        node: &RangeNode,
         group: u64,
         version: u64,
         newcomer: &Newcomer,

@@ -12,13 +12,12 @@ use quorate_partition::{BoxError, Partition};
 use tokio::time::{Instant, sleep};
 
 use super::Shared;
-use crate::Shard;
 use crate::protocol::{Reports, Request};
 use crate::state::metadata::{Health, Metadata};
 use crate::types::blocking::lock;
 
 /// Clears [`Shared::obstacle`] once no repair is outstanding. It then stays clear.
-pub(super) async fn await_repairs<S: Shard>(server: &Shared<S>) -> Result<Infallible, BoxError> {
+pub(super) async fn await_repairs(server: &Shared) -> Result<Infallible, BoxError> {
     let view = server.view.subscribe().wait_for(|view| server.is_registered(view)).await?.clone();
     let (config, start, is_new) = (&server.config, Instant::now(), view.nodes[&server.id].is_new);
     server.may_be_new.store(false, Ordering::Relaxed);
@@ -37,7 +36,7 @@ pub(super) async fn await_repairs<S: Shard>(server: &Shared<S>) -> Result<Infall
     std::future::pending().await
 }
 
-async fn outstanding_repair<S: Shard>(server: &Shared<S>, asks_nodes: bool) -> Option<String> {
+async fn outstanding_repair(server: &Shared, asks_nodes: bool) -> Option<String> {
     let view = server.view();
     let ranges = Vec::from_iter(view.map()?.iter().filter(|range| may_repair(&view, range, server.id)));
     let holders = BTreeSet::from_iter(ranges.iter().flat_map(|range| range.replicas()));

@@ -1,36 +1,36 @@
 //! Starts and deletes this node's replicas as the metadata changes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use quorate_core::NodeId;
+use quorate_driver::handle::Publisher;
 use quorate_partition::{BoxError, Partition, PartitionId, PartitionMap, Step};
-use quorate_raft::Node;
 use quorate_raft::error::{Misconfiguration, StartError};
 use quorate_raft::recovery::RecoveryError;
 use quorate_raft::status::{Availability, RoleKind, StopReason};
 use quorate_raft::storage::StorageError;
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::Shared;
-use super::launcher::{Launcher, watch};
+use super::launcher::Launcher;
+use super::range_node::RangeNode;
+use super::shard_type::NewRange;
 use crate::protocol::ReplicaState;
-use crate::state::machine::Machine;
 use crate::state::metadata::recovery::Source;
 use crate::state::metadata::{Metadata, Process};
-use crate::state::range::Range;
 use crate::types::blocking::lock;
 use crate::types::span::Span;
-use crate::{Event, Shard};
-
-pub(super) type RangeNode<S> = Node<Machine<Range<S>>>;
+use crate::{Event, Status};
 
 /// A running replica of a range.
-pub(super) struct Replica<S: Shard> {
+pub(super) struct Replica {
     id: u64,
     pub(super) group: u64,
-    pub(super) node: RangeNode<S>,
+    pub(super) node: RangeNode,
     /// The application version that it has declared. A bootstrapper's can be below its program's.
     version: u32,
     /// Whether it commits no version, because a recovery has left nodes out of its group.
@@ -42,14 +42,14 @@ pub(super) struct Replica<S: Shard> {
 /// A replica that does not run.
 pub(super) struct Idle {
     pub(super) range: PartitionId,
-    /// The panic of its [`Shard`], after which it is not started again. Otherwise it waits for its parent to split.
+    /// The panic of its [`Shard`](crate::Shard), after which it is not started again. Otherwise it waits for its parent to split.
     pub(super) panic: Option<String>,
     state: ReplicaState,
 }
 
 /// The only task that starts and stops replicas, and that touches the storage of those that do not run.
-pub(super) struct Keeper<'a, S: Shard> {
-    server: &'a Shared<S>,
+pub(super) struct Keeper<'a> {
+    server: &'a Shared,
     launcher: Launcher,
     /// Each yields its replica's range and group, and why it has stopped.
     stops: JoinSet<(PartitionId, u64, StopReason)>,
@@ -57,8 +57,8 @@ pub(super) struct Keeper<'a, S: Shard> {
     stored: BTreeSet<u64>,
 }
 
-impl<'a, S: Shard> Keeper<'a, S> {
-    pub(super) fn new(server: &'a Shared<S>, launcher: Launcher) -> Self {
+impl<'a> Keeper<'a> {
+    pub(super) fn new(server: &'a Shared, launcher: Launcher) -> Self {
         let stored = launcher.store.stored().into_iter().filter(|id| *id != METADATA_REPLICA).collect();
         Self { server, launcher, stops: JoinSet::new(), stored }
     }
@@ -97,9 +97,10 @@ impl<'a, S: Shard> Keeper<'a, S> {
     pub(super) async fn start_missing(&mut self, metadata: &Metadata) -> Result<bool, BoxError> {
         let is_reserved = Instant::now() < *lock(&self.server.reserved_until);
         // A replica declares its version when it starts.
-        let is_behind = |range: &PartitionId, replica: &Replica<S>| {
+        let is_behind = |range: &PartitionId, replica: &Replica| {
             let group = &metadata.groups[range];
-            let may_rise = replica.version < metadata.lowest_version(group).min(S::APPLICATION_VERSION)
+            let may_rise = replica.version
+                < metadata.lowest_version(group).min(self.server.shard_type.version)
                 || (replica.holds_version
                     && !metadata.recoveries.involves(*range)
                     && replica.node.status().application_version < replica.version);
@@ -146,7 +147,7 @@ impl<'a, S: Shard> Keeper<'a, S> {
             (range, _, StopReason::StateMachine(cause)) if is_panic(&cause) => Ok(Some((range, cause))),
             // It has declared the version of other nodes' programs, and starts again with its own.
             (range, _, StopReason::Misconfigured(Misconfiguration::ApplicationTooOld { cluster, .. }))
-                if cluster <= S::APPLICATION_VERSION =>
+                if cluster <= self.server.shard_type.version =>
             {
                 lock(&self.server.replicas).remove(&range);
                 Ok(None)
@@ -185,7 +186,7 @@ impl<'a, S: Shard> Keeper<'a, S> {
         idle.filter_map(|(range, group)| Some((*range, *group.replicas.get(&self.server.id)?))).collect()
     }
 
-    async fn stop(&mut self, is_surplus: impl Fn(&PartitionId, &Replica<S>) -> bool) {
+    async fn stop(&mut self, is_surplus: impl Fn(&PartitionId, &Replica) -> bool) {
         let Shared { replicas, detector, .. } = self.server;
         let surplus = Vec::from_iter(
             lock(replicas).iter().filter(|(range, it)| is_surplus(range, it)).map(|(id, _)| *id),
@@ -200,15 +201,16 @@ impl<'a, S: Shard> Keeper<'a, S> {
     /// Returns false if the replica waits for its parent to split, or for its group to be replaced.
     async fn start(&mut self, metadata: &Metadata, range: PartitionId, id: u64) -> Result<bool, StartError> {
         let (server, group) = (self.server, &metadata.groups[&range]);
-        let (mut config, mut machine) = (server.config.of_range(group.id), server.machine(range));
+        let mut config = server.config.of_range(group.id);
+        let mut version = server.shard_type.version;
         self.stored.insert(id);
         if group.bootstrapper == Some(Process { node: server.id, boot: server.boot() }) {
             config = config.bootstrap_alone();
             // A group starts with its bootstrapper's version, which must not lock out its other nodes.
-            machine.version = machine.version.min(metadata.lowest_version(group));
+            version = version.min(metadata.lowest_version(group));
             // Nor may a recovery commit a version that the operator has not.
             if metadata.recoveries.source(range).is_some() {
-                machine.version = machine.version.min(metadata.version);
+                version = version.min(metadata.version);
             }
         } else if group.bootstrapper.is_some_and(|it| it.node == server.id) {
             // As the only voter, it would commit its own version.
@@ -231,12 +233,19 @@ impl<'a, S: Shard> Keeper<'a, S> {
                 }
             }
         }
-        let version = machine.version;
         let holds_version = metadata.recoveries.involves(range) && !config.manual_version_commit;
         config.manual_version_commit |= holds_version;
-        match self.launcher.start(config, id, machine).await {
+        let new = NewRange {
+            launch: self.launcher.prepare(config, id),
+            // The first range starts with all keys. Each later one gets its keys from its first snapshot or its log.
+            keys: is_first(range).then(Span::default),
+            version,
+            observer: RangeObserver::new(server, range),
+        };
+        match (server.shard_type.start)(new).await {
             Ok(node) => {
-                let (group, stopped) = (group.id, watch(node.clone(), Some(range), server.publisher.clone()));
+                let group = group.id;
+                let stopped = node.forward_events(range, server.publisher.clone());
                 self.stops.spawn(async move { (range, group, stopped.await) });
                 lock(&server.replicas).insert(
                     range,
@@ -258,7 +267,7 @@ impl<'a, S: Shard> Keeper<'a, S> {
         range: PartitionId,
         id: u64,
         group: u64,
-        parent: Option<&RangeNode<S>>,
+        parent: Option<&RangeNode>,
     ) -> Result<bool, StorageError> {
         let (store, has_log) = self.launcher.reserve(id).await?;
         if has_log {
@@ -276,16 +285,16 @@ impl<'a, S: Shard> Keeper<'a, S> {
     }
 }
 
-impl<S: Shard> Shared<S> {
+impl Shared {
     /// The running replica of a range, if it belongs to this group.
-    pub(super) fn replica(&self, partition: PartitionId, group: u64) -> Option<RangeNode<S>> {
+    pub(super) fn replica(&self, partition: PartitionId, group: u64) -> Option<RangeNode> {
         lock(&self.replicas)
             .get(&partition)
             .filter(|replica| replica.group == group)
             .map(|replica| replica.node.clone())
     }
 
-    pub(super) fn replica_of_group(&self, group: u64) -> Option<RangeNode<S>> {
+    pub(super) fn replica_of_group(&self, group: u64) -> Option<RangeNode> {
         lock(&self.replicas).values().find(|it| it.group == group).map(|it| it.node.clone())
     }
 
@@ -322,7 +331,7 @@ impl<S: Shard> Shared<S> {
         })
     }
 
-    pub(super) fn led_replicas(&self) -> Vec<(PartitionId, RangeNode<S>)> {
+    pub(super) fn led_replicas(&self) -> Vec<(PartitionId, RangeNode)> {
         let replicas = lock(&self.replicas);
         let led = replicas.iter().filter(|(_, replica)| replica.node.status().role == RoleKind::Leader);
         led.map(|(partition, replica)| (*partition, replica.node.clone())).collect()
@@ -344,32 +353,55 @@ impl<S: Shard> Shared<S> {
     }
 
     /// This node's replica of the range that `range` splits off from.
-    fn parent(&self, metadata: &Metadata, range: PartitionId) -> Option<RangeNode<S>> {
+    fn parent(&self, metadata: &Metadata, range: PartitionId) -> Option<RangeNode> {
         let left = metadata.steps().find_map(|step| match step {
             Step::Split { left, right } if right.id() == range => Some(left.id()),
             _ => None,
         })?;
         self.replica(left, metadata.groups[&left].id)
     }
+}
 
-    /// The first range starts with all keys. Each later one gets its keys from its first snapshot or its log.
-    fn machine(&self, partition: PartitionId) -> Machine<Range<S>> {
-        let (mut range, mut epoch) = (Range::default(), 0);
-        let (publisher, keys_changed) = (self.publisher.clone(), self.keys_changed.clone());
-        range.keys = (partition.get() == 1).then(Span::default);
-        let is_closed = (partition.get() == 1).then(|| self.is_closed.clone());
-        Machine::new(range, move |range| {
-            is_closed.iter().for_each(|flag| flag.store(range.awaits_restore(), Ordering::Relaxed));
-            if std::mem::replace(&mut epoch, range.epoch) != range.epoch {
-                keys_changed.notify_one();
-                publisher.emit(Event::KeysChanged {
-                    range: partition,
-                    epoch,
-                    keys: range.keys.as_ref().map(Span::to_keys),
-                });
-            }
-        })
+/// Tells the server how a replica's state has changed.
+pub(super) struct RangeObserver {
+    range: PartitionId,
+    /// The latest epoch that it has reported.
+    epoch: u64,
+    publisher: Publisher<Status, Event>,
+    keys_changed: Arc<Notify>,
+    /// [`Shared::is_closed`], for the first range.
+    is_closed: Option<Arc<AtomicBool>>,
+}
+
+impl RangeObserver {
+    fn new(server: &Shared, range: PartitionId) -> Self {
+        Self {
+            range,
+            epoch: 0,
+            publisher: server.publisher.clone(),
+            keys_changed: server.keys_changed.clone(),
+            is_closed: is_first(range).then(|| server.is_closed.clone()),
+        }
     }
+
+    pub(super) fn observe(&mut self, epoch: u64, keys: Option<&Span>, awaits_restore: bool) {
+        if let Some(is_closed) = &self.is_closed {
+            is_closed.store(awaits_restore, Ordering::Relaxed);
+        }
+        if self.epoch != epoch {
+            self.epoch = epoch;
+            self.keys_changed.notify_one();
+            self.publisher.emit(Event::KeysChanged {
+                range: self.range,
+                epoch,
+                keys: keys.map(Span::to_keys),
+            });
+        }
+    }
+}
+
+fn is_first(range: PartitionId) -> bool {
+    range.get() == 1
 }
 
 /// Raft's reason for a stop tells a panic from unreadable data only by its text.

@@ -11,16 +11,14 @@ use quorate_raft::storage::Index;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Shared;
-use super::replicas::RangeNode;
-use super::trial::try_split;
+use super::range_node::RangeNode;
+use crate::Event;
 use crate::protocol::{Activity, Report, Reports};
 use crate::state::metadata::{Metadata, Replicas};
 use crate::types::blocking::{blocking, lock};
-use crate::types::codec::encode;
 use crate::types::shard::catch_panic;
-use crate::{Event, Shard};
 
-pub(super) async fn measure<S: Shard>(server: &Shared<S>) -> Result<Infallible, BoxError> {
+pub(super) async fn measure(server: &Shared) -> Result<Infallible, BoxError> {
     // Each range's latest report, with the log index that it describes.
     let (started, mut latest) = (Instant::now(), BTreeMap::<PartitionId, (Index, Report)>::new());
     // Since when it has lacked its vote in each group.
@@ -40,10 +38,8 @@ pub(super) async fn measure<S: Shard>(server: &Shared<S>) -> Result<Infallible, 
                 old.as_ref().filter(|(index, _)| *index == applied).map(|(_, report)| report.bytes);
             let prefix = server.config.split_prefix();
             let measured = node.local(move |range| {
-                let state = &range.contents.state;
-                let bytes = unchanged.map_or_else(|| catch_panic("bytes", || state.bytes()), Ok)?;
-                let sizes = std::iter::once_with(|| state.sizes()).flatten();
-                let sizes = sizes.map(|(key, bytes)| (prefix(key.as_ref()).to_vec(), bytes));
+                let bytes = unchanged.map_or_else(|| catch_panic("bytes", || range.bytes()), Ok)?;
+                let sizes = std::iter::once_with(|| range.sizes(&prefix)).flatten();
                 catch_panic("sizes", || {
                     (bytes, lock(&detector).evaluate(started.elapsed(), &partition, bytes, sizes))
                 })
@@ -94,7 +90,7 @@ pub(super) async fn measure<S: Shard>(server: &Shared<S>) -> Result<Infallible, 
     }
 }
 
-impl<S: Shard> Shared<S> {
+impl Shared {
     /// The voters of each group that has confirmed this node as its leader, although the map shows no majority.
     async fn unlisted_majorities(&self, view: &Metadata) -> BTreeMap<u64, BTreeSet<u64>> {
         let ask = async |(range, _)| {
@@ -109,10 +105,10 @@ impl<S: Shard> Shared<S> {
     }
 
     /// Whether the trial has passed. `None` if the replica cannot be read now, or has no key to try.
-    async fn try_split(&self, range: PartitionId, node: &RangeNode<S>, at: Option<Bytes>) -> Option<bool> {
-        let state =
-            node.local(|range| catch_panic("serialize", || encode(&range.contents.state))).await.ok()?;
-        let trial = move || catch_panic("deserialize", || try_split::<S>(&state??, at.as_deref()))?;
+    async fn try_split(&self, range: PartitionId, node: &RangeNode, at: Option<Bytes>) -> Option<bool> {
+        let state = node.local(|range| catch_panic("serialize", || range.encode_state())).await.ok()?;
+        let try_split = self.shard_type.try_split;
+        let trial = move || catch_panic("deserialize", || try_split(&state??, at.as_deref()))?;
         let result = blocking(self.config.simulation_seed.is_some(), trial).await;
         result.map(|has_tried| has_tried.then_some(true)).unwrap_or_else(|cause| {
             self.refuse_split(range, cause);

@@ -31,7 +31,7 @@ impl<S: Shard> Replicated for Server<S> {
     }
 }
 
-impl<S: Shard> Shared<S> {
+impl Shared {
     pub(super) async fn reserve_stop_in_time(&self, time: Duration) -> Result<(), String> {
         let limit = self.config.call_timeout.saturating_mul(10);
         let late = |_| Err(format!("the check did not finish within {limit:?}"));

@@ -17,13 +17,10 @@ use super::replicas::Keeper;
 use crate::protocol::Request;
 use crate::state::metadata::Metadata;
 use crate::types::blocking::lock;
-use crate::{Event, NodeState, Shard, Status};
+use crate::{Event, NodeState, Status};
 
 /// Keeps the replicas in line with the metadata. It fails if one of them does, except by a panic of the user's.
-pub(super) async fn follow_metadata<S: Shard>(
-    server: &Shared<S>,
-    launcher: Launcher,
-) -> Result<Infallible, BoxError> {
+pub(super) async fn follow_metadata(server: &Shared, launcher: Launcher) -> Result<Infallible, BoxError> {
     let mut keeper = Keeper::new(server, launcher);
     loop {
         match catch_up(server).await {
@@ -40,18 +37,14 @@ pub(super) async fn follow_metadata<S: Shard>(
 }
 
 /// Brings this node's copy up to date. Returns how often it has been replaced.
-async fn catch_up<S: Shard>(server: &Shared<S>) -> Result<u64, BoxError> {
+async fn catch_up(server: &Shared) -> Result<u64, BoxError> {
     // Until then a recovered copy may ask for the recovery of a range that has served since.
     server.record_recovery().await?;
     Ok(server.metadata.read(|metadata| metadata.restores).await?)
 }
 
 /// Returns when this node's copy of the metadata is quarantined or replaced, which may take it back.
-async fn follow<S: Shard>(
-    server: &Shared<S>,
-    keeper: &mut Keeper<'_, S>,
-    restores: u64,
-) -> Result<(), BoxError> {
+async fn follow(server: &Shared, keeper: &mut Keeper<'_>, restores: u64) -> Result<(), BoxError> {
     loop {
         let RaftStatus { applied, leader, .. } = server.metadata.status();
         let current = server.metadata.local(move |it| (it.restores == restores).then(|| Metadata::clone(it)));
@@ -75,10 +68,7 @@ async fn follow<S: Shard>(
     }
 }
 
-async fn do_without_majority<S: Shard>(
-    server: &Shared<S>,
-    keeper: &mut Keeper<'_, S>,
-) -> Result<(), BoxError> {
+async fn do_without_majority(server: &Shared, keeper: &mut Keeper<'_>) -> Result<(), BoxError> {
     let (status, mut view) = (server.metadata.status(), server.view());
     let coordinator = *lock(&server.coordinator);
     if status.has_damaged_log && status.availability == Availability::Quarantined {
@@ -105,7 +95,7 @@ async fn do_without_majority<S: Shard>(
 }
 
 /// Takes a snapshot after each change of the groups, because that is all that a node knows if it restarts without a majority.
-pub(super) async fn store_metadata<S: Shard>(server: &Shared<S>) -> Result<Infallible, BoxError> {
+pub(super) async fn store_metadata(server: &Shared) -> Result<Infallible, BoxError> {
     let outline = |it: &Metadata| {
         let unready = it.groups.values().filter(|group| group.bootstrapper.is_some()).count();
         let map = it.map()?.version();
@@ -122,7 +112,7 @@ pub(super) async fn store_metadata<S: Shard>(server: &Shared<S>) -> Result<Infal
     }
 }
 
-impl<S: Shard> Shared<S> {
+impl Shared {
     /// Acting on another cluster's metadata, or on an outdated copy, would delete this node's replicas.
     pub(super) fn check_known(&self, metadata: &Metadata) -> Result<(), &'static str> {
         if !self.first_replicas.is_empty() && !metadata.nodes.contains_key(&self.id) {

@@ -6,7 +6,6 @@ use bytes::Bytes;
 use quorate_partition::executor::Stuck;
 use quorate_partition::{BoxError, NodeId, PartitionId};
 
-use crate::Shard;
 use crate::protocol::{Acted, Action, Request};
 use crate::server::Shared;
 use crate::state::metadata::Command;
@@ -15,8 +14,8 @@ use crate::state::range::{Assumption, Handover};
 use crate::types::pace::Pace;
 
 /// A handle to a range's Raft group, through any of its replicas.
-pub(crate) struct Group<'a, S: Shard> {
-    pub(super) server: &'a Shared<S>,
+pub(crate) struct Group<'a> {
+    pub(super) server: &'a Shared,
     pub(super) id: u64,
     /// In the order in which to try them.
     pub(super) nodes: VecDeque<NodeId>,
@@ -28,10 +27,10 @@ pub(crate) struct Group<'a, S: Shard> {
     pub(super) initial_voters: Vec<u64>,
 }
 
-impl<'a, S: Shard> Group<'a, S> {
+impl<'a> Group<'a> {
     /// Returns a range's group once it is ready for a step. A bootstrapped group first grows from one node to its initial voters, and a
     /// recovered one takes the keys that the map gives it.
-    pub(crate) async fn prepare(server: &'a Shared<S>, range: PartitionId) -> Result<Self, BoxError> {
+    pub(crate) async fn prepare(server: &'a Shared, range: PartitionId) -> Result<Self, BoxError> {
         let found = server.metadata.read(move |metadata| {
             let group = metadata.groups.get(&range)?;
             let voters = metadata.initial_voters(group.replicas.keys().copied());
@@ -65,7 +64,7 @@ impl<'a, S: Shard> Group<'a, S> {
 
     /// The group whose salvage has keys of a range, and that range's first key.
     pub(crate) async fn salvage_holder(
-        server: &'a Shared<S>,
+        server: &'a Shared,
         range: PartitionId,
     ) -> Result<Option<(Self, Bytes)>, BoxError> {
         let (start, holders) =
@@ -102,7 +101,7 @@ impl<'a, S: Shard> Group<'a, S> {
     /// Copies a state page by page. Returns its digest, or `None` if `from` has no such state any more.
     pub(super) async fn import(
         &mut self,
-        from: &mut Group<'_, S>,
+        from: &mut Group<'_>,
         epoch: u64,
         export: impl Fn(usize, usize) -> Action,
     ) -> Result<Option<u64>, BoxError> {

@@ -10,7 +10,6 @@ use futures_util::stream::FuturesUnordered;
 use quorate_partition::{BoxError, PartitionId};
 use tokio::time::{Instant, sleep};
 
-use crate::Shard;
 use crate::protocol::{Report, Reports, Request};
 use crate::server::Shared;
 use crate::state::metadata::{Command, Health, Replicas, State};
@@ -55,7 +54,7 @@ impl Monitor {
     }
 
     /// Each node is polled at its own pace, so that a silent one delays no other.
-    pub(super) async fn run<S: Shard>(&self, server: &Shared<S>) -> Result<Infallible, BoxError> {
+    pub(super) async fn run(&self, server: &Shared) -> Result<Infallible, BoxError> {
         let (mut view, mut polled, mut polls) =
             (server.view.subscribe(), BTreeSet::new(), FuturesUnordered::new());
         loop {
@@ -71,7 +70,7 @@ impl Monitor {
         }
     }
 
-    async fn poll<S: Shard>(&self, server: &Shared<S>, node: u64) {
+    async fn poll(&self, server: &Shared, node: u64) {
         let config = &server.config;
         // The time under earlier coordinators counts, but the node gets `down_after` to answer this one.
         let mut silence = server.view().nodes[&node].silence.min(config.dead_after - config.down_after);

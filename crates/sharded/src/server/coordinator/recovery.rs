@@ -9,15 +9,15 @@ use quorate_raft::members::Change;
 use tokio::time::Instant;
 
 use super::group::Group;
+use crate::Error;
 use crate::client::Remedy;
 use crate::protocol::{Action, Request};
 use crate::server::Shared;
 use crate::state::metadata::{Command, Metadata, recovery};
 use crate::state::range::Handover;
-use crate::{Error, Shard};
 
 /// Has each marked range take the keys that the map gives it. A split or merge does that for its own ranges.
-pub(super) async fn settle<S: Shard>(server: &Shared<S>) -> Result<(), BoxError> {
+pub(super) async fn settle(server: &Shared) -> Result<(), BoxError> {
     let view = server.view();
     let marked = view.recoveries.ranges.keys().copied();
     let due = Vec::from_iter(
@@ -28,7 +28,7 @@ pub(super) async fn settle<S: Shard>(server: &Shared<S>) -> Result<(), BoxError>
 }
 
 /// Deletes each salvage once all ranges serve. The metadata alone would be late to show a lost one.
-pub(super) async fn discard_salvage<S: Shard>(server: &Shared<S>) -> Result<(), BoxError> {
+pub(super) async fn discard_salvage(server: &Shared) -> Result<(), BoxError> {
     let view = server.view();
     let is_due = !view.recoveries.salvaged.is_empty() && view.recoveries.ranges.is_empty();
     let Some(map) = view.map().filter(|map| is_due && map.iter().all(|it| view.has_majority(it))) else {
@@ -46,7 +46,7 @@ pub(super) async fn discard_salvage<S: Shard>(server: &Shared<S>) -> Result<(), 
 }
 
 /// After a recovery of the metadata group, recovers the ranges that have lost their majority too.
-pub(super) async fn survey<S: Shard>(server: &Shared<S>, elected: Instant) -> Result<(), BoxError> {
+pub(super) async fn survey(server: &Shared, elected: Instant) -> Result<(), BoxError> {
     let (view, config) = (server.view(), &server.config);
     let Some(map) = view.map().filter(|_| view.recoveries.needs_survey) else { return Ok(()) };
     // The other survivors may have a majority of a range, or a later copy.
@@ -71,7 +71,7 @@ pub(super) async fn survey<S: Shard>(server: &Shared<S>, elected: Instant) -> Re
 }
 
 /// Adds the nodes that run to the metadata group, because the seed may list none of them. Returns whether all of those are up.
-async fn gather_survivors<S: Shard>(server: &Shared<S>, view: &Metadata) -> Result<bool, BoxError> {
+async fn gather_survivors(server: &Shared, view: &Metadata) -> Result<bool, BoxError> {
     let members = server.metadata.members().await?;
     let absent =
         view.directory().into_iter().filter(|(node, (_, is_up))| !is_up || members.get(*node).is_none());

@@ -10,7 +10,6 @@ use quorate_partition::{BoxError, Catalog, NodeId, Partition};
 use tokio::time::{sleep, timeout};
 
 use super::group::Group;
-use crate::Shard;
 use crate::protocol::{Action, LOWER_VERSION, ReplicaState, Request};
 use crate::server::Shared;
 use crate::state::metadata::Command;
@@ -18,9 +17,9 @@ use crate::state::range::{Handover, Offspring};
 use crate::types::blocking::lock;
 use crate::types::span::Span;
 
-pub(super) struct Steps<S: Shard>(pub(super) Arc<Shared<S>>);
+pub(super) struct Steps(pub(super) Arc<Shared>);
 
-impl<S: Shard> Cluster for Steps<S> {
+impl Cluster for Steps {
     async fn load(&self) -> Result<Catalog, BoxError> {
         Ok(self.0.metadata.read(|metadata| metadata.catalog.clone()).await?.ok_or("there is no map yet")?)
     }
@@ -73,9 +72,9 @@ impl<S: Shard> Cluster for Steps<S> {
 }
 
 /// Each replica of the parent starts one of the new range, with the store that its node has reserved for that.
-async fn split_in_place<S: Shard>(
-    parent: &mut Group<'_, S>,
-    child: &mut Group<'_, S>,
+async fn split_in_place(
+    parent: &mut Group<'_>,
+    child: &mut Group<'_>,
     epoch: u64,
     keys: Span,
 ) -> Result<(), BoxError> {
@@ -99,8 +98,8 @@ async fn split_in_place<S: Shard>(
 }
 
 /// Asks the group's nodes until each that answers is ready, for at most `call_timeout`. Returns the states of the ready ones.
-async fn await_replicas<S: Shard>(
-    group: &Group<'_, S>,
+async fn await_replicas(
+    group: &Group<'_>,
     is_ready: impl Fn(&ReplicaState) -> bool,
 ) -> BTreeMap<u64, ReplicaState> {
     let (server, request) = (group.server, Request::Replica(group.id));
@@ -118,12 +117,7 @@ async fn await_replicas<S: Shard>(
 }
 
 /// Copies `keys`, which are the last that `from` serves, to `to`. In between, no range serves them.
-async fn hand_over<S: Shard>(
-    from: &mut Group<'_, S>,
-    to: &mut Group<'_, S>,
-    epoch: u64,
-    keys: Span,
-) -> Result<(), BoxError> {
+async fn hand_over(from: &mut Group<'_>, to: &mut Group<'_>, epoch: u64, keys: Span) -> Result<(), BoxError> {
     from.call(Action::HandOver(epoch, Handover::Freeze(keys.start.clone()))).await?;
     // The state is released only after it was adopted.
     let export = |offset, bytes_max| Action::Export { epoch, offset, bytes_max };

@@ -1,0 +1,119 @@
+//! Executes the commands and queries of clients.
+
+use std::fmt::Display;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use quorate_core::Outcome;
+use quorate_core::schema::Dropped;
+use quorate_partition::{BoxError, Redirect};
+use quorate_raft::ProposeError;
+use quorate_transport::SelfDescribing;
+
+use super::Shared;
+use super::range_node::TypedNode;
+use crate::Shard;
+use crate::protocol::{Served, Target};
+use crate::state::machine::Entry;
+use crate::state::range::{Applied, Command, Ticket};
+use crate::types::codec::{cause, decode, encode};
+use crate::types::shard::catch_panic;
+
+/// A command or a query.
+pub(super) struct Call {
+    pub(super) target: Target,
+    pub(super) key: Bytes,
+    /// A query has none.
+    pub(super) ticket: Option<Ticket>,
+    pub(super) body: Bytes,
+    /// The application version that a command needs.
+    pub(super) version: u32,
+}
+
+/// Executes a call, and encodes its answer. An error tells the caller that the outcome is unknown.
+pub(super) fn answer<S: Shard>(
+    server: Arc<Shared>,
+    call: Call,
+) -> BoxFuture<'static, Result<Bytes, BoxError>> {
+    Box::pin(async move {
+        let served = match server.admit(call.target, &call.key).await {
+            Ok(node) if call.ticket.is_some() => apply(&server, node.typed::<S>(), call).await?,
+            Ok(node) => query(&server, node.typed::<S>(), call).await,
+            Err(redirect) => Served::Redirect(redirect),
+        };
+        server.encode_served(served)
+    })
+}
+
+async fn apply<S: Shard>(server: &Shared, node: &TypedNode<S>, call: Call) -> Result<Served, BoxError> {
+    if call.version > S::APPLICATION_VERSION {
+        return Ok(Served::needs_version(call.version, node.status().application_version));
+    }
+    let command = match decode_command::<S>(&call.body) {
+        Ok(command) => Command::Apply { key: call.key.clone(), ticket: call.ticket, command },
+        Err(cause) => return Ok(misfit("command", &cause)),
+    };
+    let result = node.propose(Entry::new(command)).await;
+    server.served_command(&call.key, result)
+}
+
+async fn query<S: Shard>(server: &Shared, node: &TypedNode<S>, call: Call) -> Served {
+    let query: S::Query = match decode(&call.body) {
+        Ok(query) => query,
+        Err(cause) => return misfit("query", &cause),
+    };
+    let key = call.key.clone();
+    match node.read(move |range| catch_panic("query", || range.query(&key, query))).await {
+        Ok(Ok(Some(answer))) => Served::Done { clock: 0, result: encode(&answer) },
+        Ok(Ok(None)) => server.elsewhere(&call.key),
+        Ok(Err(panic)) => Served::Rejected(panic),
+        Err(error) => unavailable(&error),
+    }
+}
+
+impl Shared {
+    fn served_command(&self, key: &[u8], result: Result<Applied, ProposeError>) -> Result<Served, BoxError> {
+        Ok(match result {
+            Ok(Applied::Done { clock, response }) => Served::Done { clock, result: response },
+            Ok(Applied::Expired { clock }) => Served::Expired { clock },
+            Ok(_) => self.elsewhere(key),
+            Err(ProposeError::VersionRequired { required, current, .. }) => {
+                Served::needs_version(required, current)
+            }
+            Err(error @ (ProposeError::TooLarge { .. } | ProposeError::Encode(_))) => {
+                Served::Rejected(error.to_string().trim_start_matches("not done: ").to_owned())
+            }
+            Err(error) if error.outcome() == Outcome::NotDone => unavailable(&error),
+            Err(error) => return Err(error.into()),
+        })
+    }
+
+    fn encode_served(&self, served: Served) -> Result<Bytes, BoxError> {
+        let max = self.peers.payload_bytes_max();
+        let served = match served {
+            Served::Done { clock, result: Ok(bytes) } if bytes.len() > max => Served::Done {
+                clock,
+                result: Err(format!("the result has {} bytes, over the limit of {max}", bytes.len())),
+            },
+            served => served,
+        };
+        Ok(encode(&served)?)
+    }
+}
+
+/// The log gets the command as this program encodes it, so a field that its type lacks would be lost.
+fn decode_command<S: Shard>(body: &[u8]) -> Result<S::Command, String> {
+    let mut dropped = Dropped::new(S::SCHEMA);
+    let command = SelfDescribing::new().decode_noting(body, &mut dropped).map_err(cause)?;
+    dropped.enforce::<S::Command>().map(|()| command)
+}
+
+fn misfit(what: &str, cause: &str) -> Served {
+    Served::Rejected(format!("the {what} does not fit the server's type: {cause}"))
+}
+
+fn unavailable(error: &dyn Display) -> Served {
+    tracing::debug!(%error, "a call was not executed");
+    Served::Redirect(Redirect::Unavailable)
+}
