@@ -245,10 +245,7 @@ impl Seeds {
     }
 
     /// Runs a seed again and compares the traces.
-    fn replays<S>(&self, scenario: &S, seed: u64, first: &Trace) -> Result<(), Violation>
-    where
-        S: Fn(&mut Run) -> Result<(), Violation>,
-    {
+    fn replays(&self, scenario: &Scenario<'_>, seed: u64, first: &Trace) -> Result<(), Violation> {
         let again = self.once(scenario, seed, 0, &self.reduction);
         let (hash, events) = (again.run.trace.hash(), again.run.trace.events());
         if hash == first.hash() {
@@ -263,10 +260,7 @@ impl Seeds {
         Err(Violation::new("a seed replays", detail))
     }
 
-    fn run_all<S>(&self, scenario: &S, repeat: Repeat) -> Result<Totals, Box<Failure>>
-    where
-        S: Fn(&mut Run) -> Result<(), Violation> + Sync,
-    {
+    fn run_all(&self, scenario: &Scenario<'_>, repeat: Repeat) -> Result<Totals, Box<Failure>> {
         let next = AtomicU64::new(self.range.start);
         let lowest = AtomicU64::new(u64::MAX);
         let found: Mutex<(Totals, Option<Found>)> = Mutex::default();
@@ -308,12 +302,7 @@ impl Seeds {
     where
         S: Fn(&mut Run) -> Result<(), Violation> + Sync,
     {
-        let result = self.run_all(&scenario, Repeat::Once);
-        if self.single && result.is_ok() {
-            let run = self.once(&scenario, self.range.start, self.lines, &self.reduction).run;
-            println!("options: {}\n{}", run.swarm, run.trace.lines().join("\n"));
-        }
-        self.conclude(result);
+        self.check_all(&scenario);
     }
 
     /// Calls [`run_twice`](Seeds::run_twice) and prints a summary, for use in a test.
@@ -327,6 +316,15 @@ impl Seeds {
         S: Fn(&mut Run) -> Result<(), Violation> + Sync,
     {
         self.conclude(self.run_all(&scenario, Repeat::Twice));
+    }
+
+    fn check_all(&self, scenario: &Scenario<'_>) {
+        let result = self.run_all(scenario, Repeat::Once);
+        if self.single && result.is_ok() {
+            let run = self.once(scenario, self.range.start, self.lines, &self.reduction).run;
+            println!("options: {}\n{}", run.swarm, run.trace.lines().join("\n"));
+        }
+        self.conclude(result);
     }
 
     fn conclude(&self, result: Result<Totals, Box<Failure>>) {
@@ -346,10 +344,7 @@ impl Seeds {
         }
     }
 
-    fn explain<S>(&self, scenario: &S, found: Found) -> Failure
-    where
-        S: Fn(&mut Run) -> Result<(), Violation>,
-    {
+    fn explain(&self, scenario: &Scenario<'_>, found: Found) -> Failure {
         // The first run has already printed the panic.
         let _quiet = panics::Quiet::new();
         let first = self.once(scenario, found.seed, self.lines, &self.reduction);
@@ -401,16 +396,13 @@ impl Seeds {
     }
 
     /// The records of a failed run, and those around the operation that is blamed.
-    fn records<S>(
+    fn records(
         &self,
-        scenario: &S,
+        scenario: &Scenario<'_>,
         run: &Run,
         reduction: &Arc<Reduction>,
         violation: &Violation,
-    ) -> Records
-    where
-        S: Fn(&mut Run) -> Result<(), Violation>,
-    {
+    ) -> Records {
         let blamed = run.trace.blamed(violation).and_then(|blame| {
             run.trace.around(&blame).or_else(|| {
                 // A long run has dropped them, so it runs again and stops recording in time.
@@ -432,17 +424,23 @@ impl Seeds {
         format!("{reduce}QUORATE_SEED={seed} {}", self.replay)
     }
 
-    fn once<S>(&self, scenario: &S, seed: u64, lines: usize, reduction: &Arc<Reduction>) -> RunResult
-    where
-        S: Fn(&mut Run) -> Result<(), Violation>,
-    {
+    fn once(
+        &self,
+        scenario: &Scenario<'_>,
+        seed: u64,
+        lines: usize,
+        reduction: &Arc<Reduction>,
+    ) -> RunResult {
         self.traced(scenario, seed, Trace::new(lines), reduction)
     }
 
-    fn traced<S>(&self, scenario: &S, seed: u64, trace: Trace, reduction: &Arc<Reduction>) -> RunResult
-    where
-        S: Fn(&mut Run) -> Result<(), Violation>,
-    {
+    fn traced(
+        &self,
+        scenario: &Scenario<'_>,
+        seed: u64,
+        trace: Trace,
+        reduction: &Arc<Reduction>,
+    ) -> RunResult {
         if let Some(most) = self.events_max {
             trace.set_events_max(most);
         }
@@ -479,6 +477,9 @@ pub fn quietly<T>(scenario: impl FnOnce() -> Result<T, Violation>) -> Result<T, 
 }
 
 /// How often each seed runs.
+/// A scenario with its type erased, so that the runner and the shrinker are not compiled again for each test.
+type Scenario<'a> = dyn Fn(&mut Run) -> Result<(), Violation> + Sync + 'a;
+
 #[derive(Clone, Copy)]
 enum Repeat {
     Once,

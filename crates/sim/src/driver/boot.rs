@@ -1,4 +1,5 @@
 use std::fmt;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use quorate_core::NodeId;
@@ -37,11 +38,16 @@ impl Boot {
     ///
     /// If called outside the simulation's runtime.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.tasks.0.lock().unwrap_or_else(PoisonError::into_inner).spawn(task);
+        self.tasks.spawn(Box::pin(task));
     }
 }
 
 impl Tasks {
+    /// It takes a box, because Tokio's task code is compiled again for each type of future.
+    fn spawn(&self, task: Pin<Box<dyn Future<Output = ()> + Send>>) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).spawn(task);
+    }
+
     /// Reaps finished tasks and returns the first panic message.
     pub(super) fn panicked(&self) -> Option<String> {
         let mut tasks = self.0.lock().unwrap_or_else(PoisonError::into_inner);

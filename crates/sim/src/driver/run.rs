@@ -1,3 +1,4 @@
+use std::pin::Pin;
 use std::time::Duration;
 
 use tokio::runtime::Builder;
@@ -28,6 +29,19 @@ pub fn simulate<P: Program>(
     plan: &Plan,
     program: P,
     scenario: impl AsyncFnOnce(Cluster<P>) -> Result<(), Violation>,
+) -> Result<(), Violation> {
+    simulate_erased(run, plan, program, Box::new(|cluster| Box::pin(async move { scenario(cluster).await })))
+}
+
+/// A scenario with its type erased, so that the runtime's code is compiled once for each program and not for each test.
+type Scenario<'a, P> = Box<dyn FnOnce(Cluster<P>) -> Course<'a> + 'a>;
+type Course<'a> = Pin<Box<dyn Future<Output = Result<(), Violation>> + 'a>>;
+
+fn simulate_erased<P: Program>(
+    run: &mut Run,
+    plan: &Plan,
+    program: P,
+    scenario: Scenario<'_, P>,
 ) -> Result<(), Violation> {
     assert!(plan.nodes > 0, "Plan::nodes must be at least 1");
     let mut builder = Builder::new_current_thread();

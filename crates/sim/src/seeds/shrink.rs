@@ -6,22 +6,18 @@
 
 use std::sync::Arc;
 
-use super::{Found, Run, RunResult, Seeds};
+use super::{Found, Run, RunResult, Scenario, Seeds};
 use crate::reduction::Reduction;
 use crate::swarm::Draw;
-use crate::violation::Violation;
 
 /// Returns the smallest failing run found, if it is smaller than the original.
-pub(super) fn shrink<S>(
+pub(super) fn shrink(
     seeds: &Seeds,
-    scenario: &S,
+    scenario: &Scenario<'_>,
     found: &Found,
     run: &Run,
     runs_max: usize,
-) -> Option<Reduction>
-where
-    S: Fn(&mut Run) -> Result<(), Violation>,
-{
+) -> Option<Reduction> {
     if runs_max == 0 {
         return None;
     }
@@ -47,9 +43,9 @@ where
     (shrinker.best != *start).then_some(shrinker.best)
 }
 
-struct Shrinker<'a, S> {
+struct Shrinker<'a> {
     seeds: &'a Seeds,
-    scenario: &'a S,
+    scenario: &'a Scenario<'a>,
     found: &'a Found,
     runs_left: usize,
     events_left: u64,
@@ -71,10 +67,7 @@ enum Part {
     Tasks,
 }
 
-impl<S> Shrinker<'_, S>
-where
-    S: Fn(&mut Run) -> Result<(), Violation>,
-{
+impl Shrinker<'_> {
     /// Runs a candidate and keeps it if it violates the same invariant.
     fn attempt(&mut self, candidate: Reduction, accept: impl FnOnce(&Size, &Size) -> bool) -> bool {
         if self.runs_left == 0 || self.events_left == 0 || candidate == self.best {
