@@ -177,18 +177,7 @@ impl<S: Machine> Harness<S> {
     /// With the [`Error`] of [`run`](Self::run). For a failed seed, it first saves the timeline.
     #[track_caller]
     pub fn check(self) {
-        match self.run() {
-            Ok(Summary { seeds, undecided, .. }) => {
-                println!("{seeds} seeds passed, {undecided} of them inconclusive")
-            }
-            Err(Error::Failed(report)) => match report.save() {
-                Ok(path) => panic!("{report}\ntimeline: {}", path.display()),
-                Err(error) => {
-                    panic!("{report}\nthe timeline was not saved: {error}; set QUORATE_OUT to a directory")
-                }
-            },
-            Err(error) => panic!("{error}"),
-        }
+        conclude(self.run());
     }
 
     /// Runs the seeds on all cores, and shrinks the lowest one that fails. It blocks until then.
@@ -205,10 +194,7 @@ impl<S: Machine> Harness<S> {
         let releases =
             Releases([Arc::new(application) as Arc<dyn Release>].into_iter().chain(upgrade).collect());
         let search = Search::new(releases, size, requires_replay);
-        let (seeds, command) = (Seeds::from_env(seeds, "")?, replay_command());
-        // A thread of its own, because the caller may be inside a Tokio runtime.
-        let result = std::thread::scope(|scope| scope.spawn(|| search.run(&seeds, &command)).join());
-        result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        run_search(&search, seeds)
     }
 }
 
@@ -218,6 +204,30 @@ impl<S: Machine> fmt::Debug for Harness<S> {
             .field("seeds", &self.seeds)
             .field("size", &self.size)
             .finish_non_exhaustive()
+    }
+}
+
+fn run_search(search: &Search, seeds: Range<u64>) -> Result<Summary, Error> {
+    let (seeds, command) = (Seeds::from_env(seeds, "")?, replay_command());
+    // A thread of its own, because the caller may be inside a Tokio runtime.
+    let result = std::thread::scope(|scope| scope.spawn(|| search.run(&seeds, &command)).join());
+    result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+/// Prints the summary of a run, or panics with its error.
+#[track_caller]
+fn conclude(result: Result<Summary, Error>) {
+    match result {
+        Ok(Summary { seeds, undecided, .. }) => {
+            println!("{seeds} seeds passed, {undecided} of them inconclusive")
+        }
+        Err(Error::Failed(report)) => match report.save() {
+            Ok(path) => panic!("{report}\ntimeline: {}", path.display()),
+            Err(error) => {
+                panic!("{report}\nthe timeline was not saved: {error}; set QUORATE_OUT to a directory")
+            }
+        },
+        Err(error) => panic!("{error}"),
     }
 }
 

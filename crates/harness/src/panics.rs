@@ -13,11 +13,15 @@ pub(crate) struct While<F: Fn() -> String>(pub(crate) F);
 
 impl<F: Fn() -> String> Drop for While<F> {
     fn drop(&mut self) {
-        if std::thread::panicking() {
-            ACTIVITY.with_borrow_mut(|activity| {
-                _ = activity.get_or_insert_with(|| format!("while {}", self.0()))
-            });
-        }
+        note_if_panicking(&self.0);
+    }
+}
+
+fn note_if_panicking(describe: &dyn Fn() -> String) {
+    if std::thread::panicking() {
+        ACTIVITY.with_borrow_mut(|activity| {
+            activity.get_or_insert_with(|| format!("while {}", describe()));
+        });
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use futures_util::future::LocalBoxFuture;
+use futures_util::future::{BoxFuture, LocalBoxFuture};
 use quorate_core::{NodeId, Rng};
 use quorate_raft::client::{Client, ClientConfig, Servers};
 use quorate_raft::config::Draws;
@@ -239,7 +239,9 @@ impl<S: Machine> Member for Running<S> {
 
     fn stop(&self) {
         let node = self.node.clone();
-        tokio::spawn(async move { node.shutdown().await });
+        // Boxed, because Tokio's task code is compiled again for each type of future.
+        let shutdown: BoxFuture<'static, StopReason> = Box::pin(async move { node.shutdown().await });
+        tokio::spawn(shutdown);
     }
 }
 

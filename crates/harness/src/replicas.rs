@@ -48,6 +48,12 @@ impl<S: Machine> Interceptor<S> for Probe {
     }
 
     fn restored(&self, machine: &S, index: u64) {
+        self.check_restored(machine, index);
+    }
+}
+
+impl Probe {
+    fn check_restored(&self, machine: &dyn State, index: u64) {
         let (mut journal, node) = (self.journal.lock(), self.node);
         journal.note(NoteKind::Apply, &[node], format!("node {node} restores the snapshot of index {index}"));
         let Some((_, entry)) = journal.log.range(..=index).next_back() else { return };
@@ -57,9 +63,7 @@ impl<S: Machine> Interceptor<S> for Probe {
         });
         journal.violation = journal.violation.take().or(checked.err());
     }
-}
 
-impl Probe {
     /// Runs `work`, which applies the log entry of `context`, and checks the result.
     fn change<S: Machine>(
         &self,
@@ -69,7 +73,7 @@ impl Probe {
         work: impl FnOnce(&mut S) -> Result<Action, String>,
     ) {
         let (node, what) = (self.node, format!("{what} at index {}", context.index()));
-        let (mut journal, before) = (self.journal.lock(), machine.clone());
+        let (mut journal, before) = (self.journal.lock(), State::copy(&*machine));
         let applying = format!("node {node} applies {what}");
         let _while = While(|| applying.clone());
         let action = work(machine).map_err(|error| Violation::new(ENCODING, error));
@@ -79,16 +83,16 @@ impl Probe {
         };
         journal.note(NoteKind::Apply, &[node], format!("{applying}{response}"));
         let checked = action.and_then(|action| {
-            without_events(|| self.check(&mut journal, before, machine, &what, action, *context))
+            without_events(|| self.check(&mut journal, before, &*machine, &what, action, *context))
         });
         journal.violation = journal.violation.take().or(checked.err());
     }
 
-    fn check<S: Machine>(
+    fn check(
         &self,
         journal: &mut Journal,
-        before: S,
-        after: &S,
+        before: Box<dyn State>,
+        after: &dyn State,
         what: &str,
         action: Action,
         context: ApplyContext,
@@ -150,11 +154,11 @@ impl Probe {
 }
 
 /// Restores into the previous state, as a lagging follower does, so that leftovers show.
-fn check_snapshot<S: Machine>(mut before: S, after: &S, what: &str) -> Result<(), Violation> {
+fn check_snapshot(mut before: Box<dyn State>, after: &dyn State, what: &str) -> Result<(), Violation> {
     let failed = |error| Violation::new(SNAPSHOTS, format!("after {what}: {error}"));
     before.restore_snapshot_of(after).map_err(failed)?;
     let what = format!("a snapshot taken after {what} restores another state");
-    same_state(SNAPSHOTS, &what, [("original", after), ("restored", &before)])
+    same_state(SNAPSHOTS, &what, [("original", after), ("restored", &*before)])
 }
 
 pub(crate) const ENCODING: &str = "values can be encoded";

@@ -127,24 +127,40 @@ impl Handlers {
     }
 
     async fn record<T>(&self, input: &str, handler: impl Future<Output = T>) -> T {
-        struct Running<'a>(&'a SharedJournal, Moment);
-
-        impl Drop for Running<'_> {
-            fn drop(&mut self) {
-                self.0.lock().handlers.remove(&self.1);
-            }
-        }
-
-        let (text, start) =
-            (format!("node {} handles {}", self.node, short(input)), self.journal.lock().now());
-        self.journal.lock().handlers.insert(start, text.clone());
-        let _guards = (Running(&self.journal, start), While(|| text.clone()));
+        let running = self.begin(input);
+        let _while = While(|| running.text.clone());
         handler.await
+    }
+
+    fn begin(&self, input: &str) -> Running<'_> {
+        let text = format!("node {} handles {}", self.node, short(input));
+        let mut journal = self.journal.lock();
+        let start = journal.now();
+        journal.handlers.insert(start, text.clone());
+        Running { journal: &self.journal, start, text }
+    }
+}
+
+/// A handler that the journal lists until this is dropped.
+struct Running<'a> {
+    journal: &'a SharedJournal,
+    start: Moment,
+    text: String,
+}
+
+impl Drop for Running<'_> {
+    fn drop(&mut self) {
+        self.journal.lock().handlers.remove(&self.start);
     }
 }
 
 /// Serves [`call`]s on one node.
-pub(crate) struct Frontend<S: Machine, V>(Arc<Backend<S, V>>);
+pub(crate) struct Frontend {
+    /// [`Backend::handle`], with the user's types erased.
+    handle: Box<dyn Fn(Incoming) -> BoxFuture<'static, Reply> + Send + Sync>,
+    /// [`Handlers::detached`].
+    detached: Option<mpsc::UnboundedSender<BoxFuture<'static, ()>>>,
+}
 
 struct Backend<S: Machine, V> {
     node: Node<S>,
@@ -155,9 +171,15 @@ struct Backend<S: Machine, V> {
 /// The encoded output and its text.
 type Reply = Result<(Bytes, String), ServiceError>;
 
-impl<S: Machine, V: Service<S>> Frontend<S, V> {
-    pub(crate) fn start(node: &Node<S>, service: V, handlers: Handlers) -> Arc<dyn Handler> {
-        Arc::new(Self(Arc::new(Backend { node: node.clone(), service, handlers })))
+impl Frontend {
+    pub(crate) fn start<S: Machine>(
+        node: &Node<S>,
+        service: impl Service<S>,
+        handlers: Handlers,
+    ) -> Arc<dyn Handler> {
+        let detached = handlers.detached.clone();
+        let backend = Arc::new(Backend { node: node.clone(), service, handlers });
+        Arc::new(Self { handle: Box::new(move |call| Box::pin(Arc::clone(&backend).handle(call))), detached })
     }
 }
 
@@ -178,10 +200,10 @@ impl<S: Machine, V: Service<S>> Backend<S, V> {
 }
 
 #[async_trait::async_trait]
-impl<S: Machine, V: Service<S>> Handler for Frontend<S, V> {
+impl Handler for Frontend {
     async fn on_call(&self, _: NodeIdentity, call: Incoming) -> Result<Body, Status> {
-        let handler = Arc::clone(&self.0).handle(call);
-        let reply = match &self.0.handlers.detached {
+        let handler = (self.handle)(call);
+        let reply = match &self.detached {
             None => handler.await,
             Some(detached) => {
                 let (sender, reply) = oneshot::channel();
