@@ -1,6 +1,9 @@
+use std::error::Error;
 use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
 
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
 use super::{Stop, Unhealthy, running};
@@ -26,19 +29,22 @@ impl Task {
     pub fn spawn<F, E>(work: impl FnOnce(ShutdownSignal) -> F) -> Self
     where
         F: Future<Output = Result<(), E>> + Send + 'static,
-        E: std::error::Error + Send + Sync + 'static,
+        E: Error + Send + Sync + 'static,
     {
         let (is_stopping, signal) = watch::channel(false);
+        let work = work(ShutdownSignal(signal)).map(stop_of);
+        Self::spawn_boxed(is_stopping, Box::pin(work))
+    }
+
+    /// It is not generic, because Tokio's task code is compiled again for each type of future.
+    fn spawn_boxed(is_stopping: watch::Sender<bool>, work: BoxFuture<'static, Stop>) -> Self {
         let (report, stopped) = watch::channel(None);
-        let work = AssertUnwindSafe(work(ShutdownSignal(signal))).catch_unwind();
+        let work = AssertUnwindSafe(work).catch_unwind();
         tokio::spawn(async move {
             // A statement of its own, so that the work's resources are released before the stop is reported.
             let result = work.await;
-            report.send_replace(Some(match result {
-                Ok(Ok(())) => Stop::Shutdown,
-                Ok(Err(error)) => Stop::Failed(std::sync::Arc::new(error)),
-                Err(payload) => Stop::Panic(panic_message(&*payload)),
-            }));
+            let stop = result.unwrap_or_else(|payload| Stop::Panic(panic_message(&*payload)));
+            report.send_replace(Some(stop));
         });
         Self { is_stopping, stopped }
     }
@@ -81,5 +87,12 @@ impl ShutdownSignal {
     /// Whether the task has been shut down or dropped.
     pub fn is_requested(&self) -> bool {
         *self.0.borrow() || self.0.has_changed().is_err()
+    }
+}
+
+fn stop_of<E: Error + Send + Sync + 'static>(result: Result<(), E>) -> Stop {
+    match result {
+        Ok(()) => Stop::Shutdown,
+        Err(error) => Stop::Failed(Arc::new(error)),
     }
 }
