@@ -5,7 +5,7 @@
 mod access;
 
 use quorate_core::schema::Dropped;
-use serde::de::value::{MapDeserializer, SeqDeserializer};
+use serde::de::value::SeqDeserializer;
 use serde::de::{Deserialize, Deserializer, Error as _, Expected, Visitor};
 
 use self::access::{Fields, Items, Named, Variant, VariantEntry};
@@ -128,7 +128,7 @@ impl<'de> Decoder<'de> {
     /// Presents a value as the first field of the struct that has replaced its newtype.
     fn newtype_as_struct<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value> {
         self.depth.enter()?;
-        visitor.visit_map(VariantEntry { decoder: self, name: NEWTYPE, key_read: false })
+        visitor.visit_map(&mut Named::newtype(self))
     }
 
     /// Skips a value, and returns whether it held data.
@@ -188,11 +188,6 @@ fn scalar<'de, V: Visitor<'de>>(token: Token<'de>, visitor: V) -> Result<V::Valu
         Token::None => visitor.visit_none(),
         Token::Some | Token::Sequence | Token::Map | Token::Variant => Err(mismatch(token, &visitor)),
     }
-}
-
-/// Lets a unit variant gain fields with defaults.
-fn no_fields<'de, V: Visitor<'de>>(visitor: V) -> Result<V::Value> {
-    visitor.visit_map(MapDeserializer::new(std::iter::empty::<((), ())>()))
 }
 
 /// Lets a `Vec<u8>` read what was stored as a byte string.

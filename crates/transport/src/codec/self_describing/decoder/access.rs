@@ -6,7 +6,7 @@ use serde::de::{
     VariantAccess, Visitor,
 };
 
-use super::{Decoder, Error, Result, no_fields, token};
+use super::{Decoder, Error, NEWTYPE, Result, token};
 
 /// An open sequence or map.
 pub(super) struct Items<'a, 'de> {
@@ -63,8 +63,12 @@ impl<'de> MapAccess<'de> for Items<'_, 'de> {
 }
 
 /// An open struct, which notes the fields that its type ignores.
+///
+/// It also stands in for a stored value that has become a struct, because a visitor is compiled again for each type of map.
 pub(super) struct Named<'a, 'de> {
     items: Items<'a, 'de>,
+    /// Whether only the value of its `(newtype)` field was stored, without a name or an end.
+    is_newtype: bool,
     /// Whether it was stored as a map, as a struct with `flatten` also is.
     is_map: bool,
     has_known_field: bool,
@@ -75,7 +79,48 @@ impl<'a, 'de> Named<'a, 'de> {
     pub(super) fn new(decoder: &'a mut Decoder<'de>) -> Self {
         let mut items = Items { decoder, ended: false, key: "" };
         let is_map = !items.decoder.reader.is_at_name() && !items.has_ended();
-        Self { items, is_map, has_known_field: false }
+        Self { items, is_newtype: false, is_map, has_known_field: false }
+    }
+
+    /// A struct whose only field is the next value. It is not closed.
+    pub(super) fn newtype(decoder: &'a mut Decoder<'de>) -> Self {
+        let items = Items { decoder, ended: false, key: NEWTYPE };
+        Self { items, is_newtype: true, is_map: false, has_known_field: false }
+    }
+
+    /// A struct without fields, which lets a unit variant gain fields with defaults. It is not closed.
+    fn empty(decoder: &'a mut Decoder<'de>) -> Self {
+        let items = Items { decoder, ended: true, key: "" };
+        Self { items, is_newtype: false, is_map: false, has_known_field: false }
+    }
+
+    /// Moves to the next field, and returns whether there is one.
+    #[inline]
+    fn next_field(&mut self) -> Result<bool> {
+        if self.is_newtype {
+            let was_read = std::mem::replace(&mut self.items.ended, true);
+            return Ok(!was_read);
+        }
+        if self.items.has_ended() {
+            return Ok(false);
+        }
+        self.items.key = self.items.decoder.name()?;
+        Ok(true)
+    }
+
+    /// Follows the attempt to decode a field's value.
+    #[inline]
+    fn end_field(&mut self, is_decoded: bool) {
+        let Items { decoder, key, .. } = &mut self.items;
+        if self.is_newtype {
+            decoder.depth.leave(is_decoded.into());
+            return;
+        }
+        match decoder.ignored.take() {
+            Some(true) => decoder.is_doubtful |= decoder.dropped.note(key),
+            Some(false) => decoder.is_doubtful |= !decoder.dropped.is_declared(key),
+            None => self.has_known_field = true,
+        }
     }
 
     /// The type has this many `fields`.
@@ -95,21 +140,15 @@ impl<'de> MapAccess<'de> for Named<'_, 'de> {
 
     /// Keys must be names. A derived visitor would take an integer for the position of a field.
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
-        if self.items.has_ended() {
+        if !self.next_field()? {
             return Ok(None);
         }
-        self.items.key = self.items.decoder.name()?;
         seed.deserialize(BorrowedStrDeserializer::new(self.items.key)).map(Some)
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value> {
         let value = self.items.next_value_seed(seed);
-        let Items { decoder, key, .. } = &mut self.items;
-        match decoder.ignored.take() {
-            Some(true) => decoder.is_doubtful |= decoder.dropped.note(key),
-            Some(false) => decoder.is_doubtful |= !decoder.dropped.is_declared(key),
-            None => self.has_known_field = true,
-        }
+        self.end_field(value.is_ok());
         value
     }
 }
@@ -204,7 +243,8 @@ impl<'de> VariantAccess<'de> for Variant<'_, 'de> {
         visitor: V,
     ) -> Result<V::Value> {
         if !self.has_data {
-            return no_fields(visitor).map_err(|error| error.within(self.name));
+            let value = visitor.visit_map(&mut Named::empty(self.decoder));
+            return value.map_err(|error| error.within(self.name));
         }
         self.data(|decoder| decoder.deserialize_struct("", fields, visitor))
     }
