@@ -110,8 +110,12 @@ impl Log<Directory> {
     /// # Errors
     /// As [`with_disk`](Log::with_disk).
     pub fn open_with(path: impl AsRef<std::path::Path>, config: Config) -> Result<Self, Error> {
+        Self::open_path(path.as_ref(), config)
+    }
+
+    /// It is not generic, so that the recovery of a directory is compiled in this crate.
+    fn open_path(path: &std::path::Path, config: Config) -> Result<Self, Error> {
         config.validate()?;
-        let path = path.as_ref();
         match Directory::open(path) {
             Ok(directory) => Self::with_disk(directory, config),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Err(Error::Locked),
