@@ -91,7 +91,7 @@ impl Listener {
     /// Accepts until the endpoint is closing, then waits for what is in progress.
     pub(crate) async fn run(
         mut self,
-        acceptor: impl Acceptor,
+        acceptor: Box<dyn Acceptor>,
         mut invited: mpsc::Receiver<(NodeId, Invitation)>,
     ) {
         let mut closing = self.closing.clone();
@@ -108,7 +108,7 @@ impl Listener {
                     }
                 }
                 Some(_) = self.connections.join_next() => {}
-                accepted = failing.accept(&acceptor), if may_accept => match accepted {
+                accepted = failing.accept(&*acceptor), if may_accept => match accepted {
                     Ok(accepted) => {
                         failing.recover();
                         self.welcome(Headroom::probe(), |arriving| arriving.accept(accepted));
@@ -232,7 +232,7 @@ struct Failing {
 }
 
 impl Failing {
-    async fn accept(&self, acceptor: &impl Acceptor) -> io::Result<Accepted> {
+    async fn accept(&self, acceptor: &dyn Acceptor) -> io::Result<Accepted> {
         if let Some(resume) = self.resume {
             sleep_until(resume).await;
         }

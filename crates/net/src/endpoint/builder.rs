@@ -166,6 +166,15 @@ impl Builder {
     /// A [`StartError`] if the configuration or an address is invalid, the node is its own peer, there is no Tokio
     /// runtime, or system randomness is unavailable.
     pub fn start(self, connector: impl Connector, acceptor: impl Acceptor) -> Result<Endpoint, StartError> {
+        self.start_erased(Arc::new(connector), Box::new(acceptor))
+    }
+
+    /// It is not generic, so that the listener and its tasks are compiled only in this crate.
+    fn start_erased(
+        self,
+        connector: Arc<dyn Connector>,
+        acceptor: Box<dyn Acceptor>,
+    ) -> Result<Endpoint, StartError> {
         let Self { cluster, adopted, node, boot, config, peers, advertised } = self;
         config.check()?;
         if adopted.is_some_and(|name| !name.is_named() || (cluster.is_named() && cluster != name)) {
@@ -184,7 +193,7 @@ impl Builder {
         let address = acceptor.address();
         let advertised = match advertised {
             Some(given) => {
-                let checked = checked_advertised(&given, &address, &connector);
+                let checked = checked_advertised(&given, &address, &*connector);
                 Some(checked.map_err(|source| StartError::AdvertisedAddress { address: given, source })?)
             }
             None => {
@@ -207,7 +216,7 @@ impl Builder {
             },
             config,
             reporter: Reporter::new(),
-            connector: Arc::new(connector),
+            connector,
             boots: Boots::new(boots_max),
             started: now(),
             adopted,
@@ -236,7 +245,7 @@ impl Builder {
     }
 }
 
-fn checked_advertised(given: &str, listening: &str, connector: &impl Connector) -> io::Result<String> {
+fn checked_advertised(given: &str, listening: &str, connector: &dyn Connector) -> io::Result<String> {
     let given = address::clean(given);
     if address::is_wildcard(given) {
         return Err(address::invalid(
