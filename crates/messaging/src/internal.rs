@@ -1,6 +1,7 @@
 //! The rules that `quorate-postgres` and `quorate-cqrs` share with this crate. Any release may change them.
 
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use tokio::task::{AbortHandle, JoinError};
 use tracing::Instrument;
 
@@ -77,7 +78,8 @@ pub fn postgres_schema<T>(topic: &crate::Topic<T>) -> Option<&str> {
 pub async fn in_abortable_task<T: Send + 'static>(
     work: impl Future<Output = T> + Send + 'static,
 ) -> std::result::Result<T, JoinError> {
-    let mut work = Box::pin(work);
+    // The type is erased, because Tokio's task code is compiled again for each type of future.
+    let mut work: BoxFuture<'static, T> = Box::pin(work);
     if let Some(output) = work.as_mut().now_or_never() {
         return Ok(output);
     }
