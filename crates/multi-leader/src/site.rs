@@ -97,7 +97,7 @@ impl Site {
         };
         let ((core, name), storage) = open(&*transport, node, &limits, storage, Recovered::read, new).await?;
         let running =
-            Running::start(core, name, storage, transport, protocol, Box::new(observer), requests_max)?;
+            start_driver(core, name, storage, transport, protocol, Box::new(observer), requests_max)?;
         Ok(Self(Arc::new(running)))
     }
 
@@ -333,4 +333,17 @@ impl fmt::Debug for Site {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Site({})", self.status().node)
     }
+}
+
+/// It is not generic, so that the driver is compiled in this crate and not in each that starts a node.
+fn start_driver(
+    core: Node,
+    name: ClusterName,
+    storage: Box<dyn Storage>,
+    transport: Arc<dyn Transport>,
+    protocol: ProtocolId,
+    observer: Box<dyn FnMut(&Event) + Send>,
+    requests_max: usize,
+) -> Result<Running<Node>, StartError> {
+    Running::start(core, name, storage, transport, protocol, observer, requests_max)
 }

@@ -98,7 +98,7 @@ impl Replica {
             Ok((Node::new(config, &recovered, boot, Time::ZERO)?, name))
         };
         let ((core, name), storage) = open(&*transport, node, &limits, storage, Recovered::read, new).await?;
-        let host = Arc::new(Running::start(
+        let host = Arc::new(start_driver(
             core,
             name,
             storage,
@@ -328,6 +328,19 @@ impl fmt::Debug for Replica {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Replica({})", self.status().node)
     }
+}
+
+/// It is not generic, so that the driver is compiled in this crate and not in each that starts a node.
+fn start_driver(
+    core: Node,
+    name: ClusterName,
+    storage: Box<dyn Storage>,
+    transport: Arc<dyn Transport>,
+    protocol: ProtocolId,
+    observer: Box<dyn FnMut(&Event) + Send>,
+    requests_max: usize,
+) -> Result<Running<Node>, StartError> {
+    Running::start(core, name, storage, transport, protocol, observer, requests_max)
 }
 
 /// The default request timeout.

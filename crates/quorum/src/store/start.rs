@@ -1,6 +1,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use quorate_causality::{TimeSource, WallSource};
 use quorate_core::{BootId, ClusterId, Liveness, Time};
 use quorate_storage::error::{ConfigError, StartError};
@@ -237,6 +238,15 @@ impl Builder {
     /// is in use, new storage finds no cluster through its seeds in time, or the system's random number generator fails. Nothing is
     /// left running.
     pub async fn start(self) -> Result<Store, StartError> {
+        self.start_boxed().await
+    }
+
+    /// The box makes this crate compile the driver. Otherwise each crate that awaits the start would.
+    fn start_boxed(self) -> BoxFuture<'static, Result<Store, StartError>> {
+        Box::pin(self.recover_and_start())
+    }
+
+    async fn recover_and_start(self) -> Result<Store, StartError> {
         let Self {
             transport,
             storage,
