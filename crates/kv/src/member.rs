@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 
 use self::maintenance::Maintenance;
 use crate::client::kv::Services;
-use crate::store::TICK_INTERVAL;
+use crate::store::{Options, TICK_INTERVAL};
 use crate::types::message::{Command, StoreCommand};
 use crate::{Error, Keys, Kv, Store, Watch};
 
@@ -78,13 +78,23 @@ impl Member {
         let node = Node::start(config, log, store, transport).await?;
         let advanced =
             if options.has_monotonic_revisions { maintenance::advance_revision(&node).await } else { Ok(()) };
-        let server = match advanced.and_then(|()| Server::start(&node, server)) {
-            Ok(server) => server,
-            Err(error) => {
-                node.shutdown().await;
-                return Err(error);
-            }
-        };
+        let member =
+            advanced.and_then(|()| Self::serve(&node, server, options, until_expiry, may_commit_version));
+        if member.is_err() {
+            node.shutdown().await;
+        }
+        member
+    }
+
+    /// Starts the client server and the background tasks. It is not generic, so that they are compiled only in this crate.
+    fn serve(
+        node: &Node<Store>,
+        server: ServerConfig,
+        options: Options,
+        until_expiry: watch::Receiver<Option<Duration>>,
+        may_commit_version: bool,
+    ) -> Result<Self, StartError> {
+        let server = Server::start(node, server)?;
         let (mut tasks, maintenance) =
             (JoinSet::new(), Arc::new(Maintenance::new(node.clone(), may_commit_version)));
         tasks.spawn(run_clock(node.clone(), until_expiry));
@@ -93,7 +103,7 @@ impl Member {
             tasks.spawn(async move { maintenance.expire_history(age).await });
         }
         let services = Arc::new(Services { _server: server, _tasks: tasks });
-        Ok(Self { kv: Kv::new(Client::local(&node), Some(services)), node, maintenance })
+        Ok(Self { kv: Kv::new(Client::local(node), Some(services)), node: node.clone(), maintenance })
     }
 
     /// The Raft node, for membership changes and backups.

@@ -10,7 +10,7 @@ use quorate_driver::handle::{
 use quorate_driver::network::Network;
 use quorate_driver::simulation::in_order;
 use quorate_raft::{Config, Node, StartError, StateMachine, StopReason, Storage};
-use quorate_transport::{Body, Incoming, Status, StatusCode, Transport};
+use quorate_transport::{Body, Incoming, RegisterError, Status, StatusCode, Transport};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -64,6 +64,22 @@ impl Server {
         let publisher = Publisher::new(RegistryStatus::default());
         let machine = Machine { table: table.clone(), publisher: publisher.clone() };
         let raft = Node::start(config, storage, machine, Arc::clone(&transport)).await?;
+        match Self::serve(raft.clone(), table, publisher, transport) {
+            Ok(server) => Ok(server),
+            Err(error) => {
+                raft.shutdown().await;
+                Err(StartError::Transport(error.to_string()))
+            }
+        }
+    }
+
+    /// Registers the protocol and starts the background work. It is not generic, so that they are compiled only in this crate.
+    fn serve(
+        raft: Node<Machine>,
+        table: watch::Sender<Table>,
+        publisher: Publisher,
+        transport: Arc<dyn Transport>,
+    ) -> Result<Self, RegisterError> {
         let replica =
             Arc::new(Replica { raft: raft.clone(), table: table.clone(), transport: Arc::clone(&transport) });
         // Weak, because the transport owns its callbacks.
@@ -73,14 +89,7 @@ impl Server {
             REGISTRY_PROTOCOL,
             |_, _| Ok(()),
             move |_, call| Ok::<_, Infallible>(respond(weak.clone(), call)),
-        );
-        let network = match network {
-            Ok(network) => network,
-            Err(error) => {
-                raft.shutdown().await;
-                return Err(StartError::Transport(error.to_string()));
-            }
-        };
+        )?;
         let observer = publisher.observer();
         let (report_closed, is_transport_closed) = watch::channel(false);
         let task = Task::spawn(|dropped| async move {

@@ -38,15 +38,19 @@ impl Routes {
         let address = listener.local_addr().map_err(failed)?;
         // The services look the recorder up when they start.
         LazyLock::force(&RECORDER);
+        Ok((Self::spawn(listener, registry), address))
+    }
+
+    /// It is not async, so that the HTTP server is compiled in this crate and not in each that starts a node.
+    fn spawn(listener: TcpListener, registry: Arc<Registry>) -> Task {
         let routes = Arc::new(Self { registry, checking: Mutex::default() });
-        let task = Task::spawn(|shutdown| async move {
+        Task::spawn(|shutdown| async move {
             tokio::select! {
                 biased;
                 () = shutdown.requested() => Ok::<(), Infallible>(()),
                 never = routes.accept(listener) => match never {},
             }
-        });
-        Ok((task, address))
+        })
     }
 
     async fn accept(self: Arc<Self>, listener: TcpListener) -> Infallible {

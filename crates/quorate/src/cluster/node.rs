@@ -124,15 +124,29 @@ impl Cluster {
         resources: Resources,
         endpoint: Option<Arc<Endpoint>>,
     ) -> Result<Self, Error> {
-        let (registry, resources) = (Arc::new(Registry::default()), Arc::new(resources));
-        let (node, address) = (resources.transport.local().node, resources.transport.advertised_address());
+        let registry = Arc::new(Registry::default());
         #[cfg(feature = "cluster-http")]
-        let (routes, http_address) = match &config.http {
-            Some(address) => Some(super::http::Routes::bind(address, Arc::clone(&registry)).await?).unzip(),
-            None => (None, None),
+        let http = match &config.http {
+            Some(address) => Some(super::http::Routes::bind(address, Arc::clone(&registry)).await?),
+            None => None,
         };
         #[cfg(not(feature = "cluster-http"))]
-        let http_address = None;
+        let http = None;
+        Ok(Self::spawn(config, registry, resources, endpoint, http))
+    }
+
+    /// It is not async, so that the node's task is compiled in this crate and not in each that starts a node.
+    fn spawn(
+        config: Config,
+        registry: Arc<Registry>,
+        resources: Resources,
+        endpoint: Option<Arc<Endpoint>>,
+        http: Option<(Task, std::net::SocketAddr)>,
+    ) -> Self {
+        let resources = Arc::new(resources);
+        let node = resources.transport.local().node;
+        let address = resources.transport.advertised_address();
+        let (routes, http_address) = http.unzip();
         let publisher = Publisher::new(Status::default());
         let (observer, weak, services) =
             (publisher.observer(), Arc::downgrade(&resources), Arc::clone(&registry));
@@ -150,7 +164,6 @@ impl Cluster {
                 endpoint.shutdown().await;
             }
             drop(resources);
-            #[cfg(feature = "cluster-http")]
             if let Some(routes) = routes {
                 routes.shutdown().await;
             }
@@ -160,7 +173,7 @@ impl Cluster {
             failure.map_or(Ok(()), |(service, source)| Err(Error::Service { service, source }))
         });
         tracing::info!(cluster = config.name, %node, address, directory = %config.directory.display(), "started the node");
-        Ok(Self { config, registry, resources: weak, node, address, http_address, observer, task })
+        Self { config, registry, resources: weak, node, address, http_address, observer, task }
     }
 
     /// Waits until the node is healthy, which may take until the other nodes have started. It is cancel safe.
