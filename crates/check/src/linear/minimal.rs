@@ -190,7 +190,8 @@ pub(crate) fn minimal_with_format<M: Model>(
 fn object<M: Model>(model: &M, operations: &[Operation<M::Input, M::Output>], blocked: usize) -> Vec<Item> {
     let found = objects(model, operations).into_iter().find(|(_, ids)| ids.contains(&blocked));
     let mut ids = found.map_or_else(Vec::new, |(_, ids)| ids);
-    ids.sort_by_key(|id| (operations[*id].invoked, *id));
+    // With cached keys, all models share the code of the sort.
+    ids.sort_by_cached_key(|id| (operations[*id].invoked, *id));
     ids.into_iter().map(Item::whole).collect()
 }
 

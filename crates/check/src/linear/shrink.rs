@@ -193,7 +193,8 @@ impl<'a, M: Model> Shrink<'a, M> {
     ) -> Minimal {
         let optional = items.iter().filter(|item| !self.is_needed(**item)).map(|item| item.id).collect();
         let mut operations: Vec<usize> = items.into_iter().map(|item| item.id).collect();
-        operations.sort_by_key(|id| (*id == self.blocked, self.operations[*id].invoked, *id));
+        // With cached keys, all models share the code of the sort.
+        operations.sort_by_cached_key(|id| (*id == self.blocked, self.operations[*id].invoked, *id));
         let complete = self.complete && self.effort > 0;
         let start = self.start.map(|(after, mut pending)| {
             let mut held: Vec<String> = self.states.iter().map(|state| spell(state, &operations)).collect();
