@@ -17,17 +17,14 @@ const VERSION_1: &str = env!("CARGO_BIN_EXE_account-1");
 
 #[tokio::test]
 #[ignore = "needs the release's program"]
+async fn a_rolling_upgrade_from_0_1_3_adds_a_field_and_a_command_and_loses_nothing() {
+    upgrade_under_load(upgrade_within_format_2_1).await;
+}
+
+#[tokio::test]
+#[ignore = "needs the release's program"]
 async fn a_rolling_upgrade_from_0_1_2_adds_a_field_and_a_command_and_loses_nothing() {
-    upgrade_under_load(async |cluster, released| {
-        // Each node gets a snapshot from the other release, and node 1 is rolled back once.
-        for (id, program) in [(1, VERSION_0), (2, released), (3, VERSION_0), (1, released), (2, VERSION_0)] {
-            cluster.stop(id).await;
-            cluster.start_from_snapshot(id, program).await;
-            cluster.lead(id).await;
-        }
-        cluster.stop(1).await;
-    })
-    .await;
+    upgrade_under_load(upgrade_within_format_2_1).await;
 }
 
 #[tokio::test]
@@ -109,6 +106,16 @@ async fn upgrade_under_load(upgrade_quorate: impl AsyncFnOnce(&mut Cluster, &str
             assert!(!cluster.log(id).contains(event), "node {id} emitted {event}");
         }
     }
+}
+
+/// Each node gets a snapshot from the other release, and node 1 is rolled back once.
+async fn upgrade_within_format_2_1(cluster: &mut Cluster, released: &str) {
+    for (id, program) in [(1, VERSION_0), (2, released), (3, VERSION_0), (1, released), (2, VERSION_0)] {
+        cluster.stop(id).await;
+        cluster.start_from_snapshot(id, program).await;
+        cluster.lead(id).await;
+    }
+    cluster.stop(1).await;
 }
 
 /// The types stay as they are. Snapshots pass between the releases in both directions.
