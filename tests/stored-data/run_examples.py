@@ -1,10 +1,12 @@
 """usage: run_examples.py PROGRAMS DATA
 
-Runs the example programs in PROGRAMS, and leaves their directories in DATA. The tests of each example read them back.
+Runs the example programs and quorate-admin from the build directory PROGRAMS, and leaves their directories in DATA. The
+tests of each example read its directories back, and src/raft_restores.rs reads those of quorate-admin.
 """
 
 import json
 import re
+import resource
 import shutil
 import socket
 import subprocess
@@ -19,14 +21,15 @@ READY = re.compile(r"(?:listening on 127.0.0.1:|redis-cli -p )(\d+)")
 
 
 def run(program: str, *arguments: str | Path, stdin: str = "") -> str:
-    command = [PROGRAMS / program, *arguments]
+    command = [PROGRAMS / "examples" / program, *arguments]
     return subprocess.run(command, input=stdin, stdout=subprocess.PIPE, text=True, check=True, timeout=120).stdout
 
 
 @contextmanager
 def serving(program: str, *arguments: str | Path) -> Iterator[str]:
     """Runs a server on loopback, and yields its address once it is ready."""
-    with subprocess.Popen([PROGRAMS / program, *arguments], stdout=subprocess.PIPE, text=True) as server:
+    command = [PROGRAMS / "examples" / program, *arguments]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as server:
         assert server.stdout
         try:
             yield next(f"127.0.0.1:{ready[1]}" for ready in map(READY.match, server.stdout) if ready)
@@ -111,8 +114,29 @@ def cluster() -> None:
     with serving("cluster", "--dir", data) as address:
         send(address, "DEL deleted", "SET late three PXAT 33000000000000", "INCRBY counter 4")
         send(address, "PEXPIREAT counter 34000000000000", "APPEND plain !")
+    assert "\nchecksum=" in (data / "cluster").read_text()
+
+
+def restores() -> None:
+    """Two restores of raft.backup, each with its marker file. One has finished, and the other was interrupted."""
+
+    def restore(log: Path) -> list[str | Path]:
+        return [PROGRAMS / "quorate-admin", "restore", DATA / "raft.backup", log, "--node", "1", "--yes"]
+
+    def end_at_first_write() -> None:
+        resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+        resource.setrlimit(resource.RLIMIT_FSIZE, (0, 0))
+
+    log = DATA / "admin-restored/log"
+    subprocess.run(restore(log), check=True, timeout=120)
+    assert (log / "raft-restored").exists()
+
+    log = DATA / "admin-interrupted/log"
+    subprocess.run(restore(log), capture_output=True, preexec_fn=end_at_first_write, check=False, timeout=120)
+    assert (log / "raft-restoring-0").exists()
 
 
 orders()
 sharded()
 cluster()
+restores()

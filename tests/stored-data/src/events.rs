@@ -131,3 +131,36 @@ async fn released_erased_commits_keep_their_versions() -> Result {
     })
     .await
 }
+
+/// A commit with a command ID, after the erasure of its stream.
+async fn erased_command() -> Result<Commit> {
+    let store = EventStore::memory();
+    book(&store, 1).await?;
+    store.erase(&StreamId::new(Flight::NAME, "LH400")?).await?;
+    Ok(store.read_all(1, 1).await?.remove(0))
+}
+
+/// The digest of the command ID in an erased commit, as a backend stores it.
+fn command_digest(commit: &Commit) -> Result<String> {
+    let json = String::from_utf8(commit.to_bytes())?;
+    let (_, rest) = json.split_once(r#""command_digest":""#).ok_or("the commit has no digest")?;
+    Ok(rest.chars().take_while(|character| *character != '"').collect())
+}
+
+pub(crate) async fn write_erased_command(data: &Path) -> Result {
+    let commit = erased_command().await?;
+    assert!(command_digest(&commit)?.starts_with("erased-sha256/"));
+    Ok(std::fs::write(data.join("erased-command.commit"), commit.to_bytes())?)
+}
+
+/// With another digest, a repeat of the erased command would run again.
+#[tokio::test]
+async fn a_released_erased_commit_has_the_digest_that_its_command_id_has_now() -> Result {
+    crate::since("045c3594", async |data| {
+        let released = Commit::from_bytes(1, &std::fs::read(data.join("erased-command.commit"))?)?;
+        assert!(released.is_erased());
+        assert_eq!(command_digest(&released)?, command_digest(&erased_command().await?)?);
+        Ok(())
+    })
+    .await
+}

@@ -12,12 +12,13 @@ use crate::values::{Profile, profile};
 use crate::{Result, pairs, raft_state};
 
 const TTL: Duration = Duration::from_secs(3600);
+const FILE_VERSION_2: &[u8] = b"quorate-kv file\x02";
 
-fn limits() -> Limits {
+pub(crate) fn limits() -> Limits {
     Limits::default().with_bytes_max(1_000_000).with_history_bytes_max(2000)
 }
 
-async fn start(log: &Path, store: Store) -> Result<Member> {
+pub(crate) async fn start(log: &Path, store: Store) -> Result<Member> {
     let (mut config, transport) = (raft_state::config(), MemoryNetwork::new(1.into()).join(1.into()));
     (config.snapshot_after_entries, config.snapshot_part_bytes) = (None, 1024);
     Ok(Member::start_with(config, Log::open(log)?, Arc::new(transport), store, ServerConfig::default())
@@ -50,7 +51,10 @@ pub(crate) async fn write(data: &Path) -> Result {
         kv.shutdown().await;
     }
     // As after a crash, only the log has the last commands.
-    Ok(std::fs::rename(saved, file)?)
+    std::fs::rename(saved, &file)?;
+    assert!(std::fs::read(file)?.starts_with(FILE_VERSION_2));
+    assert!(data.join("kv.redb.marker").exists());
+    Ok(())
 }
 
 #[cfg(test)]
@@ -90,13 +94,34 @@ async fn check(log: &Path, store: Store) -> Result {
 async fn a_released_file_and_log_keep_keys_leases_history_and_limits() -> Result {
     crate::since("f24fc02", async |data| {
         assert_eq!(raft_state::check_format(&data.join("kv-disk"))?, 0, "the file is the snapshot");
-        assert!(crate::occurrences(&data.join("kv.redb"), b"quorate-kv rows 1")? > 0);
+        if crate::is_from("f24fc02", data) {
+            assert!(crate::occurrences(&data.join("kv.redb"), b"quorate-kv rows 1")? > 0);
+        } else {
+            assert!(std::fs::read(data.join("kv.redb"))?.starts_with(FILE_VERSION_2));
+        }
         let examine = || quorate_kv::offline::examine(&data.join("kv.redb"), true, &mut drop);
         let released = examine()?;
         drop(Store::open(data.join("kv.redb"), 1 << 20)?);
         let migrated = examine()?;
         assert_eq!((migrated.format, migrated.usage), (2, released.usage));
         check(&data.join("kv-disk"), Store::open(data.join("kv.redb"), 1 << 20)?).await
+    })
+    .await
+}
+
+#[tokio::test]
+async fn a_released_marker_tells_an_overwritten_file_from_another_programs() -> Result {
+    crate::since("045c3594", async |data| {
+        let file = data.join("kv.redb");
+        std::fs::write(&file, [0x55; 8192])?;
+        let is_damage = || {
+            let examined = quorate_kv::offline::examine(&file, false, &mut drop);
+            examined.is_err_and(|error| error.to_string().contains("the header is overwritten"))
+        };
+        assert!(is_damage());
+        std::fs::remove_file(data.join("kv.redb.marker"))?;
+        assert!(!is_damage());
+        Ok(())
     })
     .await
 }

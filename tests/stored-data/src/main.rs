@@ -3,14 +3,23 @@
 //! Each module has a `write` function, which the `generate` script runs against a release, and a test, which
 //! reads that data back from `fixtures/` with the current crates. The examples' directories are written by
 //! `run_examples.py`, and read by the examples' own tests. `quorate-postgres` writes and reads its dump in its tests.
+//!
+//! The writers are for the newest release. They assert that the data has the formats that the tests expect.
 
 mod broker;
+mod cluster;
 mod events;
 mod kv;
+mod kv_commands;
+mod leader_repairs;
 mod leaders;
+mod ledger;
 mod partition;
 mod quorum;
+mod quorum_changes;
 mod raft;
+mod raft_repairs;
+mod raft_restores;
 mod raft_state;
 mod raft_versions;
 mod registry;
@@ -19,12 +28,19 @@ mod releases;
 #[cfg(test)]
 mod replication;
 mod sharded;
+mod sharded_recovery;
 mod staged;
 mod values;
 mod wal;
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
+
+use quorate_core::ClusterId;
+use quorate_transport::MemoryNetwork;
+
+/// The name of each cluster that has one.
+const CLUSTER_NAME: &str = "stored-data";
 
 type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error>>;
 
@@ -49,7 +65,34 @@ async fn main() -> Result {
     values::write(&data).await?;
     staged::write(&data).await?;
     kv::write(&data).await?;
-    sharded::write(&data).await
+    sharded::write(&data).await?;
+    sharded_recovery::write(&data).await?;
+    kv_commands::write(&data).await?;
+    events::write_erased_command(&data).await?;
+    raft_repairs::write_panic(&data).await?;
+    raft_repairs::write_quarantine(&data).await?;
+    raft_repairs::write_dropped_field(&data).await?;
+    raft_restores::write(&data)?;
+    quorum_changes::write_lost_key(&data).await?;
+    quorum_changes::write_pending_join(&data).await?;
+    leader_repairs::write_corrupt_key(&data).await?;
+    leader_repairs::write_long_record(&data).await?;
+    cluster::write(&data).await
+}
+
+/// A file in `directory` whose name contains `part`.
+fn find_file(directory: &Path, part: &str) -> Result<PathBuf> {
+    for entry in directory.read_dir()? {
+        let entry = entry?;
+        if entry.file_name().to_string_lossy().contains(part) {
+            return Ok(entry.path());
+        }
+    }
+    Err(format!("{} has no file with `{part}` in its name", directory.display()).into())
+}
+
+fn named_network(name: &str) -> Result<MemoryNetwork> {
+    Ok(MemoryNetwork::new(ClusterId::from_name(name)?))
 }
 
 /// Counts `bytes` in the first 128 KiB of a file, or of each file in a directory.
@@ -86,4 +129,11 @@ async fn since(first: &str, check: impl AsyncFn(&Path) -> Result) -> Result {
         tokio::time::timeout(std::time::Duration::from_secs(60), check(data.path())).await??;
     }
     Ok(())
+}
+
+/// Like [`since`], for data that no later release can write.
+#[cfg(test)]
+async fn only(release: &str, check: impl AsyncFn(&Path) -> Result) -> Result {
+    let data = releases::since(release).next().ok_or("the release has no data")?;
+    tokio::time::timeout(std::time::Duration::from_secs(60), check(data.path())).await?
 }

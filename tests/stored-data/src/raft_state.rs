@@ -152,7 +152,7 @@ pub(crate) fn check_format(directory: &Path) -> Result<usize> {
 }
 
 #[cfg(test)]
-async fn check_history(data: &Path, log: PathBuf) -> Result {
+pub(crate) async fn check_history(data: &Path, log: PathBuf) -> Result {
     let node = start(log, History::default()).await?;
     for (file, command) in SESSIONS {
         let session = fs::read_to_string(data.join(file))?.parse()?;

@@ -1,24 +1,28 @@
-//! A sharded key-value store of three nodes, stopped in the middle of a split: the source range has frozen its upper
-//! keys, and the target has imported only a part of them.
+//! A sharded key-value store of three nodes, stopped while it copies keys between ranges: the source range has frozen
+//! the keys, and the target has imported only a part of them.
+//!
+//! In the data of release 0.1.2, that copy is a split. Later releases split in place, so there it is the merge after a split.
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_kv::handle::Stop;
 use quorate_kv::sharded::{Config, Server, ShardedKv};
 use quorate_kv::{Handle, Log, Seed};
 use quorate_transport::MemoryNetwork;
 
-use crate::{Result, occurrences, pairs};
+use crate::{Result, find_file, occurrences, pairs};
 
-async fn start(data: &Path, seed: u64, adjust: impl Fn(u64, &mut Config)) -> Result<[Server; 3]> {
+/// The log of node N is in `LOGS-N`.
+pub(crate) async fn start(logs: &Path, seed: u64, adjust: impl Fn(u64, &mut Config)) -> Result<[Server; 3]> {
     let network = MemoryNetwork::new(1.into());
     let node = async |id: u64, snapshot_after_entries| {
         let mut config = Config::new(id, Seed::new("memory:1,memory:2,memory:3", 3));
         (config.simulation_seed, config.hot_spots.merge_bytes) = (Some(seed + id), 0);
         config.raft.snapshot_after_entries = snapshot_after_entries;
         adjust(id, &mut config);
-        let log = Log::open(data.join(format!("split-{id}")))?;
+        let log = Log::open(format!("{}-{id}", logs.display()))?;
         let server = Server::start(config, log, Arc::new(network.join(id.into()))).await?;
         server.ready().await?;
         Result::Ok(server)
@@ -27,30 +31,86 @@ async fn start(data: &Path, seed: u64, adjust: impl Fn(u64, &mut Config)) -> Res
     Ok(tokio::try_join!(node(1, Some(1)), node(2, Some(10)), node(3, None))?.into())
 }
 
-async fn stop([one, two, three]: [Server; 3]) {
+pub(crate) async fn stop([one, two, three]: [Server; 3]) {
     let stops = tokio::join!(one.shutdown(), two.shutdown(), three.shutdown());
     assert!(matches!(stops, (Stop::Shutdown, Stop::Shutdown, Stop::Shutdown)), "{stops:?}");
 }
 
+/// Also writes `sharded.backup`, which has two ranges.
 pub(crate) async fn write(data: &Path) -> Result {
-    let servers = start(data, 10, |_, _| ()).await?;
+    let logs = data.join("merge");
+    let servers = start(&logs, 10, |_, _| ()).await?;
     for (key, value) in pairs() {
         ShardedKv::from(servers[0].client()).put(key, value).await?;
     }
     stop(servers).await;
-    let servers =
-        start(data, 20, |_, config| (config.hot_spots.split_bytes, config.page_bytes) = (3000, 16)).await?;
-    // Small pages make the split slow. The test checks that the nodes stopped before the last.
-    let imported = |pages| {
-        let log = data.join("split-3");
-        tokio::task::spawn_blocking(move || while occurrences(&log, b"Import").unwrap_or(0) < pages {})
-    };
-    imported(1).await?;
-    // An entry that is larger than the source range's last snapshot brings its frozen keys into a new one.
-    ShardedKv::from(servers[0].client()).delete("a".repeat(4000)).await?;
-    imported(20).await?;
+
+    let servers = start(&logs, 20, |_, config| config.hot_spots.split_bytes = 3000).await?;
+    until_ranges(&servers[0], 2).await?;
+    servers[0].client().backup_to(data.join("sharded.backup")).await?;
     stop(servers).await;
+
+    // Small pages make the merge slow.
+    let merge_slowly = |_, config: &mut Config| {
+        config.hot_spots.merge_bytes = 100_000;
+        config.hot_spots.sustain = Duration::from_secs(1);
+        config.hot_spots.cooldown = Duration::from_secs(1);
+        config.page_bytes = 16;
+    };
+    let servers = start(&logs, 30, merge_slowly).await?;
+    let log = data.join("merge-3");
+    tokio::task::spawn_blocking(move || while occurrences(&log, b"Import").unwrap_or(0) < 20 {}).await?;
+    stop(servers).await;
+    check_interrupted_merge(&data.join("merge-3"))
+}
+
+/// `directory` is the log of node 3, which takes no snapshots of its ranges.
+fn check_interrupted_merge(directory: &Path) -> Result {
+    for command in ["Split", "Freeze", "Import"] {
+        assert!(occurrences(directory, command.as_bytes())? > 0, "{command}");
+    }
+    assert_eq!(occurrences(directory, b"Adopt")?, 0);
+    // The first snapshot of the new range is at term 1 and index 1.
+    find_file(directory, "-1-1.sealed").map(drop)
+}
+
+/// Waits until the service has this many ranges, and changes none of them.
+pub(crate) async fn until_ranges(server: &Server, count: usize) -> Result {
+    let mut statuses = server.watch();
+    loop {
+        let status = statuses.next().await.ok_or("the server has stopped")?;
+        if status.is_idle && status.ranges.len() == count {
+            return Ok(());
+        }
+    }
+}
+
+/// Checks that the store has exactly the written keys, and that it accepts more writes.
+#[cfg(test)]
+pub(crate) async fn check_keys(server: &Server) -> Result {
+    let kv = ShardedKv::from(server.client());
+    assert_eq!(kv.scan(quorate_kv::Keys::all(), 99).await?.len(), pairs().count());
+    for ((key, value), revision) in pairs().zip(2..) {
+        assert_eq!(
+            kv.get(&key).await?.map(|entry| (entry.value, entry.mod_revision)),
+            Some((value, revision))
+        );
+        assert!(kv.put(key, "new").await? > revision);
+    }
     Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_released_cluster_replays_its_split_in_place_and_finishes_its_merge() -> Result {
+    crate::since("045c3594", async |data| {
+        check_interrupted_merge(&data.join("merge-3"))?;
+        let servers = start(&data.join("merge"), 40, |_, _| ()).await?;
+        until_ranges(&servers[0], 1).await?;
+        check_keys(&servers[0]).await?;
+        stop(servers).await;
+        Ok(())
+    })
+    .await
 }
 
 #[tokio::test]
@@ -68,24 +128,16 @@ async fn finish_split(coordinator: u64) -> Result {
             config.call_timeout *= 4;
         }
     };
-    crate::since("f24fc02", async |data| {
+    crate::only("f24fc02", async |data| {
         for (command, is_logged) in [("Freeze", true), ("Import", true), ("Release", false)] {
             assert_eq!(occurrences(&data.join("split-3"), command.as_bytes())? > 0, is_logged, "{command}");
         }
         assert_eq!(occurrences(&data.join("split-3"), b"Adopt")?, 0);
         assert!(occurrences(&data.join("split-1"), b"frozen\xe4")? > 0, "a snapshot has the frozen keys");
         // The default thresholds start no other split.
-        let servers = start(data, 30, delay_others).await?;
-        let (kv, mut statuses) = (ShardedKv::from(servers[0].client()), servers[0].watch());
-        while statuses.next().await.is_some_and(|status| !status.is_idle || status.ranges.len() != 2) {}
-        assert_eq!(kv.scan(quorate_kv::Keys::all(), 99).await?.len(), pairs().count());
-        for ((key, value), revision) in pairs().zip(2..) {
-            assert_eq!(
-                kv.get(&key).await?.map(|entry| (entry.value, entry.mod_revision)),
-                Some((value, revision))
-            );
-            assert!(kv.put(key, "new").await? > revision);
-        }
+        let servers = start(&data.join("split"), 30, delay_others).await?;
+        until_ranges(&servers[0], 2).await?;
+        check_keys(&servers[0]).await?;
         stop(servers).await;
         Ok(())
     })

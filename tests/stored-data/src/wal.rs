@@ -5,7 +5,7 @@ use std::path::Path;
 use quorate_core::StoreId;
 use quorate_wal::{Config, Log, StreamId};
 
-use crate::Result;
+use crate::{Result, find_file};
 
 const STORE: StoreId = StoreId::new(77);
 const TRIMMED: StreamId = StreamId::new(1);
@@ -35,7 +35,9 @@ pub(crate) fn write(data: &Path) -> Result {
     log.append(RESET, 500, &payload(500))?;
     log.remove_stream(REMOVED)?;
     log.commit()?;
-    Ok(log.write_sealed("snapshot", &payload(7))?)
+    log.write_sealed("snapshot", &payload(7))?;
+    log.close()?;
+    find_file(&data.join("wal"), ".durable").map(drop)
 }
 
 #[tokio::test]
@@ -55,6 +57,27 @@ async fn a_released_log_is_read_in_full_and_accepts_appends() -> Result {
             log.append(TRIMMED, end, &payload(end))?;
             log.commit()?;
         }
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test]
+async fn a_released_durable_file_tells_a_lost_last_write_from_a_torn_one() -> Result {
+    crate::since("045c3594", async |data| {
+        let directory = data.join("wal");
+        // Zeroes the last group, and the marker behind it.
+        for entry in directory.read_dir()? {
+            let path = entry?.path();
+            let mut bytes = std::fs::read(&path)?;
+            if let Some(start) = bytes.windows(11).position(|window| window == b"record-199;") {
+                bytes[start / 4096 * 4096..].fill(0);
+                std::fs::write(path, bytes)?;
+            }
+        }
+        assert!(Log::open(&directory).is_err_and(|error| error.is_corruption()));
+        std::fs::remove_file(find_file(&directory, ".durable")?)?;
+        assert_eq!(Log::open(&directory)?.state(TRIMMED), Some("replaced".into()));
         Ok(())
     })
     .await
