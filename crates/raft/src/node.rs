@@ -85,7 +85,8 @@ use crate::types::state_machine::interceptor::Interceptor;
 #[doc(alias("consensus", "leader election", "replicated log"))]
 pub struct Node<S: StateMachine> {
     pub(crate) any: Arc<AnyNode>,
-    machine: PhantomData<fn() -> S>,
+    /// Invariant in `S`, because the downcasts need the exact type that the node was started with.
+    machine: PhantomData<fn(S) -> S>,
 }
 
 impl<S: StateMachine> Node<S> {

@@ -468,6 +468,9 @@ async fn a_read_that_panics_on_drop_stops_no_node() {
     cluster.leader().await;
     assert!(tokio::time::timeout(Duration::ZERO, node.read(|_| Burr)).await.is_err());
     soon(node.propose(command("a"))).await.expect("the node goes on");
+    // This read runs only after its caller has gone.
+    assert!(futures_util::FutureExt::now_or_never(node.local(|_| Burr)).is_none());
+    soon(node.propose(command("b"))).await.expect("the node goes on");
     assert_eq!(node.waiting(), 0);
 }
 

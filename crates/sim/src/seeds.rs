@@ -476,10 +476,10 @@ pub fn quietly<T>(scenario: impl FnOnce() -> Result<T, Violation>) -> Result<T, 
     })
 }
 
-/// How often each seed runs.
 /// A scenario with its type erased, so that the runner and the shrinker are not compiled again for each test.
 type Scenario<'a> = dyn Fn(&mut Run) -> Result<(), Violation> + Sync + 'a;
 
+/// How often each seed runs.
 #[derive(Clone, Copy)]
 enum Repeat {
     Once,

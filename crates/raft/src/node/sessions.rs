@@ -166,7 +166,8 @@ pub(super) struct Sessions {
 #[doc(alias("exactly once", "client session"))]
 pub struct Session<S: StateMachine> {
     any: AnySession,
-    machine: PhantomData<fn() -> S>,
+    /// Invariant in `S`, as in [`Node`].
+    machine: PhantomData<fn(S) -> S>,
 }
 
 /// A [`Session`] without the type of its state machine.

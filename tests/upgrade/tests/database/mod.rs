@@ -6,9 +6,8 @@ use postgres::cqrs::{Event, EventStore, StreamId};
 use postgres::messaging::conformance::Suite;
 use postgres::messaging::{Broker, Message, Queue};
 use postgres::sqlx::PgPool;
-use tokio::sync::watch;
-
 use quorate_test_support::postgres::Server;
+use tokio::sync::watch;
 
 #[derive(serde::Serialize, serde::Deserialize)]
 struct Counted(u64);
