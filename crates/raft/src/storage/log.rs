@@ -101,7 +101,7 @@ impl Log {
     /// [`StorageError::Damaged`] if it is corrupt. A failed write gives [`StorageError::Full`] or
     /// [`StorageError::Failed`].
     pub fn open(path: impl AsRef<Path>) -> Result<Self, StorageError> {
-        Self::with_disk(directory(path.as_ref())?, default_config())
+        Self::open_directory(path.as_ref(), default_config())
     }
 
     /// Like [`open`](Log::open), for a node that [heals from its peers](crate::manual::repair) if the log is corrupt, now or later.
@@ -115,7 +115,7 @@ impl Log {
     /// As for `open`, but corruption is an error only if nothing is left that names the node and its cluster.
     #[doc(alias("self-healing", "repair"))]
     pub fn open_healing(path: impl AsRef<Path>) -> Result<Self, StorageError> {
-        Self::with_disk_healing(directory(path.as_ref())?, default_config())
+        Self::open_directory_healing(path.as_ref(), default_config())
     }
 
     /// Like [`open`](Log::open), with other settings, such as smaller segments for a log that takes less disk space. The files
@@ -137,7 +137,7 @@ impl Log {
     /// As for `open`, or if the config is invalid.
     #[doc(alias("segment size", "shrink"))]
     pub fn open_with(path: impl AsRef<Path>, config: quorate_wal::Config) -> Result<Self, StorageError> {
-        Self::with_disk(directory(path.as_ref())?, config)?.shrunk()
+        Self::open_directory(path.as_ref(), config)?.shrunk()
     }
 
     /// [`open_healing`](Log::open_healing) with other settings, as in [`open_with`](Log::open_with).
@@ -149,7 +149,16 @@ impl Log {
         path: impl AsRef<Path>,
         config: quorate_wal::Config,
     ) -> Result<Self, StorageError> {
-        Self::with_disk_healing(directory(path.as_ref())?, config)?.shrunk()
+        Self::open_directory_healing(path.as_ref(), config)?.shrunk()
+    }
+
+    // These two are not generic, so that the recovery of a log is compiled only in this crate.
+    fn open_directory(path: &Path, config: quorate_wal::Config) -> Result<Self, StorageError> {
+        Self::with_disk(directory(path)?, config)
+    }
+
+    fn open_directory_healing(path: &Path, config: quorate_wal::Config) -> Result<Self, StorageError> {
+        Self::with_disk_healing(directory(path)?, config)
     }
 
     fn shrunk(self) -> Result<Self, StorageError> {
