@@ -88,15 +88,19 @@ async fn health_names_each_service_that_waits() {
 async fn a_failed_service_stops_the_node_and_frees_its_directory() {
     let deployment = Deployment::new();
     let start = |node| start_two_services(&deployment, node);
-    let (a, _b, _c) = tokio::join!(start(0), start(1), start(2));
+    let nodes: [Cluster; 3] = tokio::join!(start(0), start(1), start(2)).into();
     let counter = deployment.client(1).raft::<Counter>("b").unwrap();
     counter.propose(1).await.unwrap();
     counter.propose(u64::MAX).await.unwrap_err();
-    let reason = soon(a.stopped()).await.to_string();
+    // Once two nodes have stopped, the third may never learn that the command was committed. So any node may be the one to check.
+    let stops = nodes.iter().map(|node| Box::pin(node.stopped()));
+    let (stop, index, _) = soon(futures_util::future::select_all(stops)).await;
+    let stopped = &nodes[index];
+    let reason = stop.to_string();
     assert!(reason.contains("`b`") && reason.contains("the total fits"), "{reason}");
-    assert_eq!(a.kv("kv").await.unwrap_err().to_string(), reason);
-    assert!(a.status().services.iter().all(|it| it.health.is_err()));
-    assert!(deployment.start(deployment.config(0)).await.node_id() == a.node_id());
+    assert_eq!(stopped.kv("kv").await.unwrap_err().to_string(), reason);
+    assert!(stopped.status().services.iter().all(|it| it.health.is_err()));
+    assert!(deployment.start(deployment.config(index)).await.node_id() == stopped.node_id());
 }
 
 #[tokio::test(start_paused = true)]
