@@ -1,49 +1,82 @@
 //! What a program does with stored fields that its types lack.
 
 #[cfg(feature = "alloc")]
+mod author;
+#[cfg(feature = "alloc")]
 mod dropped;
+#[cfg(feature = "alloc")]
+mod vocabulary;
 
 #[cfg(feature = "alloc")]
+pub use self::author::Author;
+#[cfg(feature = "alloc")]
 pub use self::dropped::{Dropped, is_permutation};
+#[cfg(feature = "alloc")]
+pub use self::vocabulary::{Misfit, Shape, ShapeKind, Vocabulary};
 
-/// Says what happens when a stored value has data in a field that the program's type lacks, as after a removal or a rename.
+/// Says what happens when a stored value has a field that the program's type lacks, as after a removal or a rename.
 ///
-/// A field that is zero, `false`, `None` or empty holds no data, unless a new field with another default takes its place. The
-/// default is [`lenient`](Self::lenient).
+/// Use [`exact`](Self::exact). The default is [`lenient`](Self::lenient), which drops the field.
 ///
 /// ```
 /// use quorate_core::Schema;
 ///
-/// // The field `nickname` may go. Losing any other is an error.
-/// const SCHEMA: Schema = Schema::strict().removed(&["nickname"]);
-/// assert!(SCHEMA.is_strict());
+/// // The field `nickname` may be dropped. Losing any other field is an error.
+/// const SCHEMA: Schema = Schema::exact().removed(&["nickname"]);
+/// assert!(SCHEMA.is_exact());
 /// ```
+///
+/// # The rule of an exact schema
+///
+/// 1. Values are stored with the names of their fields and variants, so you may add and reorder both.
+/// 2. A program refuses a stored value with a field or variant that its type lacks, whatever that field holds.
+/// 3. A program may lose only the fields that it declares as [`removed`](Self::removed).
+/// 4. During a rolling upgrade of a replicated state machine, the older program ignores the fields that a higher
+///    application version has added, so use those fields only once that version is committed.
+/// 5. A Raft leader refuses a command with a variant that a member lacks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[doc(alias("schema evolution", "unknown fields", "deny_unknown_fields"))]
 pub struct Schema {
     is_strict: bool,
+    is_exact: bool,
     removed: &'static [&'static str],
 }
 
 impl Schema {
-    /// Refuses such a value, unless the field is declared as [`removed`](Self::removed).
+    /// Refuses a value with a field that the type lacks, unless the field is declared as [`removed`](Self::removed).
+    ///
+    /// The field's value does not matter: `false`, zero and `None` are data too.
+    pub const fn exact() -> Self {
+        Self { is_strict: true, is_exact: true, removed: &[] }
+    }
+
+    /// Like [`exact`](Self::exact), but silently drops a field that is zero, `false`, `None` or empty.
+    ///
+    /// Superseded by [`exact`](Self::exact). A program that writes such a value back resets the field to its default,
+    /// which may be `true`.
     pub const fn strict() -> Self {
-        Self { is_strict: true, removed: &[] }
+        Self { is_strict: true, is_exact: false, removed: &[] }
     }
 
-    /// Drops the field and reports it, unless it is declared as [`removed`](Self::removed).
+    /// Drops a field that the type lacks. It reports the field, unless that is declared as [`removed`](Self::removed) or is
+    /// zero, `false`, `None` or empty. Use it for a reader that needs only some fields and never writes the value back.
     pub const fn lenient() -> Self {
-        Self { is_strict: false, removed: &[] }
+        Self { is_strict: false, is_exact: false, removed: &[] }
     }
 
-    /// Declares the fields whose data may be dropped, by their stored names. A name applies in each struct that lacks it.
+    /// Declares the fields whose data may be lost, by their stored names. A name applies in each struct.
     #[must_use]
     pub const fn removed(self, fields: &'static [&'static str]) -> Self {
         Self { removed: fields, ..self }
     }
 
-    /// Whether an undeclared removal is an error.
+    /// Whether an undeclared removal is an error. It is for an [`exact`](Self::exact) schema too.
     pub const fn is_strict(&self) -> bool {
         self.is_strict
+    }
+
+    /// Whether this schema was made by [`exact`](Self::exact).
+    pub const fn is_exact(&self) -> bool {
+        self.is_exact
     }
 }

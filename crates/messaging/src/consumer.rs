@@ -41,7 +41,7 @@ impl<T: Payload> Consumer<T> {
         self
     }
 
-    /// Sets what happens to a message with fields that `T` lacks. A strict schema moves it to the dead-letter queue, from which
+    /// Sets what happens to a message with fields that `T` lacks. [`Schema::exact`] moves it to the dead-letter queue, from which
     /// it can be replayed. The default is lenient, and logs a warning.
     pub fn schema(mut self, schema: Schema) -> Self {
         self.group.schema = schema;

@@ -35,7 +35,8 @@ fn note_dropped<T: Serialize + DeserializeOwned>(value: &T, json: &[u8], dropped
         return;
     }
     let encoded = serde_json::to_vec(value).unwrap_or_default();
-    if is_permutation(&encoded, json) {
+    // Two names can have the same letters, so an exact schema takes no shortcut.
+    if !dropped.schema.is_exact() && is_permutation(&encoded, json) {
         return;
     }
     // Sets may change their order, and generated defaults their value, so it compares only the amount of structure.
@@ -130,7 +131,11 @@ impl<'a> Search<'a> {
         let shapes = shapes.finish();
         for (name, value) in stored.as_object().into_iter().flatten() {
             let kept = kept.get(name);
-            if !kept.map_or(has_new_default || has_data(value), |kept| kept != value) {
+            let is_changed = match kept {
+                Some(kept) => kept != value,
+                None => self.schema.is_exact() || has_new_default || has_data(value),
+            };
+            if !is_changed {
                 continue;
             }
             path.extend(["/", &name.replace('~', "~0").replace('/', "~1")]);

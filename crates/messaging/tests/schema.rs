@@ -136,3 +136,16 @@ proptest! {
         prop_assert_eq!(error.map(|error| error.contains(&format!("field `{name}`;"))), (number != 0).then_some(true));
     }
 }
+
+#[test]
+fn an_exact_schema_does_not_look_at_a_fields_value() {
+    for value in [json!(false), json!(0), json!(""), json!(null), json!([]), json!({}), json!(1)] {
+        let body = Bytes::from(json!({ "kind": "Mail", "address": "a", "copy": value }).to_string());
+        let error = Job::decode_checked(&body, Schema::exact()).unwrap_err();
+        assert!(error.to_string().contains("field `copy`;"), "{error}");
+        assert_eq!(
+            Job::decode_checked(&body, Schema::exact().removed(&["copy"])).unwrap(),
+            Job::Mail { to: "a".into() }
+        );
+    }
+}

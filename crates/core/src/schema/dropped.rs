@@ -1,8 +1,11 @@
+use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
-use alloc::string::String;
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
 use core::fmt;
 
-use super::Schema;
+use super::{Author, Schema};
 
 /// The undeclared fields whose data a decoder has dropped. `Display` names them and the remedies.
 #[derive(Clone, Debug, Default)]
@@ -15,6 +18,12 @@ pub struct Dropped {
     pub has_removed_data: bool,
     /// Whether the value will be written again before it is migrated. A field that is read but not written is then lost too.
     pub is_upgrade: bool,
+    /// The program that wrote the value, if that is recorded.
+    pub author: Option<Box<Author>>,
+    /// Whether a higher application version wrote the value. That version is not committed, so it uses no field that it has added.
+    pub is_from_newer: bool,
+    /// The undeclared fields of this program's type that the author has removed or renamed.
+    pub absent: BTreeSet<String>,
 }
 
 impl Dropped {
@@ -29,6 +38,9 @@ impl Dropped {
             may_be_renamed: false,
             has_removed_data: false,
             is_upgrade: false,
+            author: None,
+            is_from_newer: false,
+            absent: BTreeSet::new(),
         }
     }
 
@@ -41,10 +53,66 @@ impl Dropped {
         self.schema.removed.contains(&field)
     }
 
-    /// For a value that a newer program may have written: makes a strict schema refuse only what may be a rename.
+    /// Compares the reader's application version with the author's. Call it before decoding.
+    pub fn read_by(&mut self, version: u32) {
+        let Some(author) = &self.author else { return };
+        self.is_from_newer = author.version > version;
+        if author.version < version {
+            // A field that an older program lacks is a field that this program has added.
+            self.author = Some(Box::default());
+        }
+    }
+
+    /// Whether the decoder must look for [`absent`](Self::absent) fields.
+    #[inline]
+    pub fn may_have_absent_fields(&self) -> bool {
+        match &self.author {
+            Some(author) => {
+                let has_other_removals = author.removed.iter().any(|field| !self.is_declared(field));
+                self.schema.is_strict && (self.is_from_newer || has_other_removals)
+            }
+            // A command records no skipped fields. So a field counts as absent only if another may have replaced it.
+            None => self.is_from_newer && !self.fields.is_empty(),
+        }
+    }
+
+    /// Records that the type has a field that the stored value lacks.
+    #[cold]
+    pub fn note_absent(&mut self, field: &str) {
+        let is_gone = match &self.author {
+            Some(author) if author.skipped.contains(field) => false,
+            // At the same version, only its declaration tells the author's removal from the reader's addition.
+            Some(author) => self.is_from_newer || author.removed.contains(field),
+            None => self.is_from_newer,
+        };
+        if is_gone && !self.is_declared(field) && self.absent.len() < Self::FIELDS_MAX {
+            self.absent.insert(field.into());
+        }
+    }
+
+    /// Applies the schema to a state or a logged command, which a newer program may have written.
+    pub fn check(&self) -> Result<(), String> {
+        if self.schema.is_exact && !self.absent.is_empty() {
+            let fields =
+                Vec::from_iter(self.absent.iter().map(|field| format!("`{}`", field.escape_debug())));
+            return Err(format!(
+                "the program that wrote this value has removed or renamed {}, which this program needs; run that program",
+                fields.join(", ")
+            ));
+        }
+        let is_rename = self.may_be_renamed && !self.absent.is_empty();
+        let are_additions = self.is_from_newer && !is_rename;
+        if self.schema.is_strict && !self.is_empty() && !are_additions {
+            return Err(self.to_string());
+        }
+        Ok(())
+    }
+
+    /// For a value whose author is not recorded: makes [`Schema::strict`] refuse only what may be a rename. That is a guess, so
+    /// it does not apply to an exact schema.
     #[must_use]
     pub fn allowing_additions(mut self) -> Self {
-        self.schema.is_strict &= self.may_be_renamed;
+        self.schema.is_strict &= self.may_be_renamed || self.schema.is_exact;
         self
     }
 
@@ -62,7 +130,6 @@ impl Dropped {
     /// Fails under a strict schema. Otherwise logs a warning, once for each type and field in a process.
     #[cfg(feature = "schema")]
     pub fn enforce<T>(&self) -> Result<(), String> {
-        use alloc::string::ToString;
         use std::sync::{Mutex, PoisonError};
 
         static REPORTED: Mutex<BTreeSet<(&str, String)>> = Mutex::new(BTreeSet::new());

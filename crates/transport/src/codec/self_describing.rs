@@ -1,5 +1,6 @@
 //! The storage encoding for users' values. The [design page](crate::manual::design) gives its layout.
 
+mod absences;
 mod census;
 mod decoder;
 mod digest;
@@ -8,12 +9,14 @@ mod error;
 mod layout;
 mod losses;
 mod token;
+mod vocabulary;
 
+use std::collections::BTreeSet;
 use std::panic::catch_unwind;
 
 use bytes::Bytes;
 use quorate_core::Schema;
-use quorate_core::schema::{Dropped, is_permutation};
+use quorate_core::schema::{Author, Dropped, Misfit, Shape, is_permutation};
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
@@ -115,7 +118,7 @@ impl SelfDescribing {
     ///
     /// # Errors
     ///
-    /// As for `decode_stored`. Under a strict schema, [`CodecError::Decode`] names the fields.
+    /// As for `decode_stored`. Under an exact or strict schema, [`CodecError::Decode`] names the fields.
     pub fn decode_checked<T: Serialize + DeserializeOwned>(
         &self,
         bytes: &[u8],
@@ -135,21 +138,52 @@ impl SelfDescribing {
     ) -> Result<T, CodecError> {
         self.or_bincode(bytes, || {
             let (value, is_doubtful) = self.decode_once(bytes, dropped)?;
-            if !is_doubtful && !dropped.is_upgrade {
+            if !is_doubtful && !dropped.is_upgrade && !dropped.may_have_absent_fields() {
                 return Ok(value);
             }
             let encoded = encoder::with_skipped(&value, self.depth_max);
             // Serializing may have changed it, so the caller gets a new one.
             drop(value);
             let decodes = |edited: &[u8]| catch_unwind(|| self.decode::<T>(edited).is_ok()).unwrap_or(false);
-            match encoded {
-                Ok((kept, _)) if is_permutation(&kept, bytes) => dropped.fields.clear(),
-                Ok((kept, skipped)) => losses::find(bytes, (&kept, &skipped), &decodes, dropped)
-                    .map_err(|error| error.into_codec(CodecError::Decode))?,
-                Err(_) => {}
+            if let Ok((kept, skipped)) = encoded {
+                compare(bytes, &kept, &skipped, &decodes, dropped)
+                    .map_err(|error| error.into_codec(CodecError::Decode))?;
             }
             self.decode(bytes)
         })
+    }
+
+    /// Encodes a state, and returns the facts that its reader needs.
+    #[doc(hidden)]
+    pub fn encode_with_author<T: Serialize>(
+        &self,
+        value: &T,
+        version: u32,
+        schema: Schema,
+    ) -> Result<(Bytes, Author), CodecError> {
+        match encoder::with_skipped(value, self.depth_max) {
+            Ok((bytes, skipped)) => Ok((bytes.into_bytes(), Author::new(version, schema, skipped))),
+            Err(error) => Err(error.into_codec(CodecError::Encode)),
+        }
+    }
+
+    /// Marks a value as written by an application version that is not committed yet. Each release decodes the result to the
+    /// same value. Returns `None` for a value without names, which needs no mark.
+    #[doc(hidden)]
+    pub fn mark_as_newer(bytes: &[u8]) -> Option<Vec<u8>> {
+        token::mark(bytes)
+    }
+
+    /// The fields and variants that `T` can decode.
+    #[doc(hidden)]
+    pub fn shapes<T: DeserializeOwned>() -> Vec<Shape> {
+        vocabulary::describe(layout::probe::<T>)
+    }
+
+    /// The names by which an encoded value differs from the type that has these [`shapes`](Self::shapes).
+    #[doc(hidden)]
+    pub fn misfits(bytes: &[u8], shapes: &[Shape]) -> BTreeSet<Misfit> {
+        vocabulary::misfits(bytes, shapes)
     }
 
     /// Also returns whether the notes are in doubt: serde drops fields unseen from its buffers, and may write those that it ignores.
@@ -219,6 +253,28 @@ impl SelfDescribing {
         };
         Ok(sorted(a)? == sorted(b)?)
     }
+}
+
+/// Replaces the decoder's notes by what a comparison of the `stored` value with its new encoding, `kept`, shows.
+#[cold]
+fn compare(
+    stored: &[u8],
+    kept: &[u8],
+    skipped: &BTreeSet<&'static str>,
+    decodes: &dyn Fn(&[u8]) -> bool,
+    dropped: &mut Dropped,
+) -> error::Result<()> {
+    // Two names can have the same letters, so this shortcut must not overrule the decoder under an exact schema.
+    let may_skip = dropped.is_empty() || !dropped.schema.is_exact();
+    if may_skip && is_permutation(kept, stored) {
+        dropped.fields.clear();
+    } else {
+        losses::find(stored, (kept, skipped), decodes, dropped)?;
+    }
+    if dropped.may_have_absent_fields() {
+        absences::find(stored, kept, skipped, dropped)?;
+    }
+    Ok(())
 }
 
 impl Default for SelfDescribing {

@@ -312,3 +312,98 @@ fn the_check_does_not_return_a_value_that_it_has_serialized() {
     let bytes = encode(&Flat { once: Once { number: Cell::new(7) } });
     assert_eq!(CODEC.decode_checked::<Flat>(&bytes, Schema::strict()).unwrap().once.number.get(), 7);
 }
+
+#[test]
+fn an_exact_schema_does_not_look_at_a_fields_value() {
+    fn refuses<T: Serialize + DeserializeOwned>(value: &impl Serialize) -> bool {
+        assert!(CODEC.decode_checked::<T>(&encode(value), Schema::exact().removed(&["extra"])).is_ok());
+        let result = CODEC.decode_checked::<T>(&encode(value), Schema::exact());
+        result.is_err_and(|error| error.to_string().contains("`extra`"))
+    }
+    #[derive(Serialize, Deserialize)]
+    struct Flat<T> {
+        #[serde(flatten)]
+        inner: T,
+    }
+    #[derive(Serialize, Deserialize)]
+    #[serde(tag = "type")]
+    enum Tagged<T> {
+        One(T),
+    }
+    for extra in [json!(false), json!(0), json!(""), json!(null), json!([]), json!({}), json!(1)] {
+        let item = || Item { id: 0, extra: extra.clone() };
+        assert!(refuses::<Vec<Bare>>(&vec![item()]), "{extra}");
+        assert!(refuses::<Flat<Bare>>(&Flat { inner: item() }), "{extra}");
+        assert!(refuses::<Tagged<Bare>>(&Tagged::One(item())), "{extra}");
+        assert!(!refuses::<Flat<Item<Value>>>(&Flat { inner: item() }), "{extra}");
+    }
+}
+
+#[test]
+fn an_exact_schema_accepts_a_field_that_the_type_reads_but_does_not_write_again() {
+    #[derive(Serialize, Deserialize)]
+    struct Sparse {
+        #[serde(alias = "id")]
+        number: u8,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        extra: Option<u8>,
+    }
+    #[derive(Serialize, Deserialize)]
+    struct Flat {
+        #[serde(flatten)]
+        inner: Sparse,
+    }
+    let bytes = encode(&Item { id: 0, extra: None::<u8> });
+    CODEC.decode_checked::<Sparse>(&bytes, Schema::exact()).unwrap();
+    CODEC.decode_checked::<Flat>(&bytes, Schema::exact()).unwrap();
+}
+
+#[test]
+fn the_mark_of_a_newer_version_is_frozen_and_changes_no_value() {
+    let marked = SelfDescribing::mark_as_newer(&encode(&Bare { id: 1 })).unwrap();
+    assert_eq!(marked[8..], *b"\xEC\xE9\x68\x02\0\0\0\0\0\0\0\0id\x01\xEE");
+    assert_eq!(CODEC.decode::<Bare>(&marked).unwrap().id, 1);
+    let value = json!([[1, 2, 3], { "key": "text" }]);
+    assert_eq!(
+        CODEC.decode::<Value>(&SelfDescribing::mark_as_newer(&encode(&value)).unwrap()).unwrap(),
+        value
+    );
+    assert_eq!(SelfDescribing::mark_as_newer(&encode(&[1, 2, 3])), None);
+}
+
+#[test]
+fn an_author_and_a_vocabulary_are_frozen() {
+    use quorate_core::schema::{Author, Vocabulary};
+
+    let schema = Schema::exact().removed(&["r"]);
+    let author = Author::new(2, schema, ["s"].into());
+    assert_eq!(author.to_bytes(), b"\x02\0\0\0\x01\0\0\0\x01\0\0\0r\x01\0\0\0\x01\0\0\0s");
+    assert_eq!(Author::from_bytes(&author.to_bytes()), Ok(author));
+    let vocabulary = Vocabulary::new(2, schema, SelfDescribing::shapes::<Bare>());
+    let shapes = b"\x01\0\0\0\x03\x01\0\0\0\x02\0\0\0id\x01\0\0\0\xFF\xFF\xFF\xFF";
+    assert_eq!(vocabulary.to_bytes(), [&b"\x02\0\0\0\x01\x01\0\0\0\x01\0\0\0r"[..], shapes].concat());
+    assert_eq!(Vocabulary::from_bytes(&vocabulary.to_bytes()), Ok(vocabulary));
+}
+
+proptest::proptest! {
+    #[test]
+    fn a_damaged_vocabulary_or_command_causes_no_panic(edits: Vec<(proptest::sample::Index, u8)>) {
+        use quorate_core::schema::{Author, Vocabulary};
+
+        type Command = Vec<Item<Option<Tree>>>;
+        let mut vocabulary = Vocabulary::new(0, Schema::exact(), SelfDescribing::shapes::<Command>()).to_bytes();
+        let mut command = encode(&vec![Item { id: 1, extra: Some(Tree::Leaf) }]).to_vec();
+        for (at, byte) in edits.into_iter().take(3) {
+            let lengths = (vocabulary.len(), command.len());
+            vocabulary[at.index(lengths.0)] = byte % 8;
+            command[at.index(lengths.1)] = byte;
+        }
+        let _ = Author::from_bytes(&vocabulary);
+        if let Some(marked) = SelfDescribing::mark_as_newer(&command) {
+            proptest::prop_assert_eq!(CODEC.decode::<Command>(&marked).is_ok(), CODEC.decode::<Command>(&command).is_ok());
+        }
+        if let Ok(vocabulary) = Vocabulary::from_bytes(&vocabulary) {
+            SelfDescribing::misfits(&command, &vocabulary.shapes);
+        }
+    }
+}

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use quorate_core::Schema;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::error::Result;
@@ -46,15 +47,29 @@ pub(super) struct Sample {
     pub(super) is_unit_variant: bool,
 }
 
+/// Whether zero, `false`, `None` and empty values count as data.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Emptiness {
+    IsData,
+    IsNoData,
+}
+
+impl Emptiness {
+    pub(super) fn under(schema: Schema) -> Self {
+        if schema.is_exact() { Self::IsData } else { Self::IsNoData }
+    }
+}
+
 pub(super) fn shape_of(name: &str) -> u64 {
     xxh3_64(name.as_bytes())
 }
 
 impl<'a> Census<'a> {
     /// The value must be well-formed, which also bounds its depth. The sites in `left_out` count only for shapes.
-    pub(super) fn of(bytes: &'a [u8], left_out: &BTreeSet<Site<'a>>) -> Result<Self> {
+    pub(super) fn of(bytes: &'a [u8], left_out: &BTreeSet<Site<'a>>, emptiness: Emptiness) -> Result<Self> {
         let reader = Reader::new(&bytes[PREFIX.len()..]);
-        let mut counter = Counter { reader, len: bytes.len(), depth: 0, left_out, census: Self::default() };
+        let mut counter =
+            Counter { reader, len: bytes.len(), depth: 0, left_out, emptiness, census: Self::default() };
         counter.value(Some(0)).map(|_| counter.census)
     }
 
@@ -102,6 +117,7 @@ struct Counter<'a, 'b> {
     len: usize,
     depth: usize,
     left_out: &'b BTreeSet<Site<'a>>,
+    emptiness: Emptiness,
     census: Census<'a>,
 }
 
@@ -128,7 +144,7 @@ impl<'a> Counter<'a, '_> {
             Token::Map => has_data = self.map(path)?,
             scalar => has_data = !scalar.is_empty(),
         }
-        Ok(has_data)
+        Ok(has_data || self.emptiness == Emptiness::IsData)
     }
 
     /// The keys of a map are data, unlike the names of a struct.

@@ -31,6 +31,7 @@ pub(super) fn decode<'de, T: Deserialize<'de>>(
         decoder.depth.finish()?;
         let trailing = decoder.reader.finish()?;
         *dropped = decoder.dropped;
+        dropped.is_from_newer |= decoder.reader.is_marked() && dropped.schema.is_exact();
         Ok(Decoded { value, trailing, is_doubtful: decoder.is_doubtful })
     };
     // A visitor that was written for bincode may accept a struct only as a sequence.
@@ -263,7 +264,7 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
     }
 
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        self.ignored = Some(self.skip()?);
+        self.ignored = Some(self.skip()? || self.dropped.schema.is_exact());
         visitor.visit_unit()
     }
 

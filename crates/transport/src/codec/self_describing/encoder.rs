@@ -28,6 +28,7 @@ pub(super) fn with_skipped<T: Serialize>(
 ) -> Result<(Scratch, BTreeSet<&'static str>)> {
     let mut encoder = Encoder { skipped: Some(BTreeSet::new()), ..Encoder::new(depth_max) };
     value.serialize(&mut encoder)?;
+    encoder.depth.finish()?;
     Ok((encoder.writer.finish(), encoder.skipped.unwrap_or_default()))
 }
 

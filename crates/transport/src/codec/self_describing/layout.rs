@@ -6,10 +6,13 @@
 use std::any::type_name;
 use std::cell::Cell;
 use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::hash::{Hash, Hasher};
+use std::iter;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use quorate_core::Fingerprint;
+use serde::de::value::{MapDeserializer, SeqDeserializer};
 use serde::de::{
     DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, IntoDeserializer, MapAccess, SeqAccess,
     VariantAccess, Visitor,
@@ -22,12 +25,7 @@ pub(super) fn of<T: DeserializeOwned>(version: u32) -> u64 {
     let mut hash = Fingerprint::default();
     let (mut paths, mut expanded) = (vec![Vec::new()], BTreeSet::new());
     while let Some(path) = paths.pop() {
-        let found = Cell::new(Node::leaf(Kind::Hidden));
-        // A hand-written `Deserialize` may unwrap the failure.
-        drop(catch_unwind(AssertUnwindSafe(|| {
-            T::deserialize(Probe { path: &path, found: &found, newtypes: 0 })
-        })));
-        let node = found.get();
+        let node = probe::<T>(&path);
         hash.write_u8(node.kind as u8);
         hash.write(&if node.kind == Kind::Hidden { version } else { 0 }.to_le_bytes());
         node.names.iter().for_each(|name| name.hash(&mut hash));
@@ -39,8 +37,20 @@ pub(super) fn of<T: DeserializeOwned>(version: u32) -> u64 {
     hash.finish()
 }
 
+/// What the type at `path` inside `T` asks its deserializer for. A path has the number of the child to take at each level.
+pub(super) fn probe<T: DeserializeOwned>(path: &[usize]) -> Node {
+    let found = Cell::new(Node::leaf(Kind::Hidden));
+    // A hand-written `Deserialize` may unwrap the failure.
+    drop(catch_unwind(AssertUnwindSafe(|| T::deserialize(Probe { path, found: &found, newtypes: 0 }))));
+    found.get()
+}
+
+/// Below a hidden type, these children ask whether it is an enum with `#[serde(tag)]`.
+pub(super) const ASK_FOR_TAG: usize = usize::MAX;
+pub(super) const ASK_FOR_VARIANTS: usize = usize::MAX - 1;
+
 #[derive(Clone, Copy, PartialEq)]
-enum Kind {
+pub(super) enum Kind {
     Hidden,
     Scalar,
     Option,
@@ -51,23 +61,25 @@ enum Kind {
 }
 
 #[derive(Clone, Copy)]
-struct Node {
-    kind: Kind,
-    names: &'static [&'static str],
-    children: usize,
+pub(super) struct Node {
+    pub(super) kind: Kind,
+    pub(super) names: &'static [&'static str],
+    pub(super) children: usize,
     /// Whether a sequence is a set, or how many options a tuple has, because not all its elements can be reached.
     detail: u8,
     /// Identifies the type, which may be recursive. A variant's fields are reached only through their enum.
-    visitor: Option<&'static str>,
+    pub(super) visitor: Option<&'static str>,
+    /// The answer to [`ASK_FOR_TAG`].
+    pub(super) tag: Option<&'static str>,
 }
 
 impl Node {
     fn leaf(kind: Kind) -> Self {
-        Self { kind, names: &[], children: 0, detail: 0, visitor: None }
+        Self { kind, names: &[], children: 0, detail: 0, visitor: None, tag: None }
     }
 
     fn new<V>(kind: Kind, names: &'static [&'static str], children: usize) -> Self {
-        Self { kind, names, children, detail: 0, visitor: Some(type_name::<V>()) }
+        Self { kind, names, children, detail: 0, visitor: Some(type_name::<V>()), tag: None }
     }
 }
 
@@ -123,11 +135,22 @@ macro_rules! leaves {
 impl<'de> Deserializer<'de> for Probe<'_> {
     type Error = Error;
 
-    leaves!(Hidden: deserialize_any deserialize_identifier);
+    leaves!(Hidden: deserialize_identifier);
     leaves!(Scalar: deserialize_bool deserialize_char deserialize_str deserialize_string deserialize_bytes);
     leaves!(Scalar: deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64 deserialize_u128 deserialize_f32);
     leaves!(Scalar: deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64 deserialize_i128 deserialize_f64);
     leaves!(Scalar: deserialize_byte_buf deserialize_unit deserialize_ignored_any);
+
+    /// A tagged enum names its tag when that is missing, and its variants when the tag's value is unknown.
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        let complaint = match self.path {
+            [ASK_FOR_TAG] => visitor.visit_map(MapDeserializer::new(iter::empty::<((), ())>())).err(),
+            [ASK_FOR_VARIANTS] => visitor.visit_seq(SeqDeserializer::new(iter::once("\0"))).err(),
+            _ => None,
+        };
+        let Complaint { tag, variants } = complaint.unwrap_or_default();
+        self.end(Node { tag, names: variants, ..Node::leaf(Kind::Hidden) })
+    }
 
     fn deserialize_unit_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value> {
         self.deserialize_unit(visitor)
@@ -265,6 +288,28 @@ impl<'de> VariantAccess<'de> for Probe<'_> {
 
     fn struct_variant<V: Visitor<'de>>(self, names: &'static [&'static str], visitor: V) -> Result<V::Value> {
         visitor.visit_map(self.enter(Node { names, children: names.len(), ..Node::leaf(Kind::Struct) })?)
+    }
+}
+
+/// An error that keeps the names that serde puts in its messages.
+#[derive(Debug, Default, thiserror::Error)]
+#[error("{}", INSPECTED)]
+struct Complaint {
+    tag: Option<&'static str>,
+    variants: &'static [&'static str],
+}
+
+impl serde::de::Error for Complaint {
+    fn custom<T: Display>(_: T) -> Self {
+        Self::default()
+    }
+
+    fn missing_field(field: &'static str) -> Self {
+        Self { tag: Some(field), variants: &[] }
+    }
+
+    fn unknown_variant(_: &str, variants: &'static [&'static str]) -> Self {
+        Self { tag: None, variants }
     }
 }
 

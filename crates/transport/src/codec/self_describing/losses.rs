@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use quorate_core::schema::Dropped;
 
 use super::PREFIX;
-use super::census::{Census, Sample, Site, Tally, shape_of};
+use super::census::{Census, Emptiness, Sample, Site, Tally, shape_of};
 use super::error::Result;
 use super::token::{END, MAP, SEQUENCE, TRUE, UNIT, Writer};
 
@@ -21,7 +21,9 @@ pub(super) fn find(
     dropped: &mut Dropped,
 ) -> Result<()> {
     let (mut unread, mut read) = (BTreeSet::new(), BTreeSet::new());
-    let (before, after) = (Census::of(stored, &unread)?, Census::of(kept, &unread)?);
+    let emptiness = Emptiness::under(dropped.schema);
+    let before = Census::of(stored, &unread, emptiness)?;
+    let after = Census::of(kept, &unread, emptiness)?;
     let ignored = std::mem::take(&mut dropped.fields);
     let mut comparison = Comparison { stored, before, after, ignored, skipped, decodes };
     for _ in 0..SUSPECTS_MAX {
@@ -31,7 +33,7 @@ pub(super) fn find(
         } else {
             // The fields inside it need no report of their own.
             unread.insert(site);
-            comparison.before = Census::of(stored, &unread)?;
+            comparison.before = Census::of(stored, &unread, emptiness)?;
         }
     }
     Ok(())

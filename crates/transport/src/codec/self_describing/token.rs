@@ -36,6 +36,9 @@ pub(super) const RUN_SIGNED: u8 = 0xF5;
 pub(super) const RUN_F32: u8 = 0xFA;
 pub(super) const RUN_F64: u8 = 0xFB;
 
+/// No length needs nine bytes. So a length of that width can [mark](mark) a value, and each release still reads it.
+const MARKED_LENGTH: u8 = UNSIGNED + 8;
+
 /// Longer names are not interned, which bounds the text that one byte of input can stand for.
 pub(super) const NAME_MAX: usize = 64;
 
@@ -276,11 +279,17 @@ pub(super) struct Reader<'a> {
     names: Names<'a>,
     run_tag: u8,
     run_left: u16,
+    is_marked: bool,
 }
 
 impl<'a> Reader<'a> {
     pub(super) fn new(input: &'a [u8]) -> Self {
-        Self { input, names: Names::new(), run_tag: 0, run_left: 0 }
+        Self { input, names: Names::new(), run_tag: 0, run_left: 0, is_marked: false }
+    }
+
+    /// Whether the input that was read has a [`mark`].
+    pub(super) fn is_marked(&self) -> bool {
+        self.is_marked
     }
 
     pub(super) fn remaining(&self) -> usize {
@@ -411,7 +420,10 @@ impl<'a> Reader<'a> {
     fn length(&mut self) -> Result<usize> {
         let length = match self.array()? {
             [tag @ SMALL..SHORT_TEXT] => Some(tag.into()),
-            [tag @ UNSIGNED..NEGATIVE] => self.integer(tag - UNSIGNED + 1)?.try_into().ok(),
+            [tag @ UNSIGNED..NEGATIVE] => {
+                self.is_marked |= tag == MARKED_LENGTH;
+                self.integer(tag - UNSIGNED + 1)?.try_into().ok()
+            }
             _ => None,
         };
         length.ok_or_else(|| malformed("a length is invalid"))
@@ -440,6 +452,22 @@ impl<'a> Reader<'a> {
         let (bytes, rest) = self.input.split_at_checked(len).ok_or_else(truncated)?;
         self.input = rest;
         Ok(bytes)
+    }
+}
+
+/// Copies an encoded value, and writes the length of its first name or string in nine bytes. `None` if it has neither.
+pub(super) fn mark(bytes: &[u8]) -> Option<Vec<u8>> {
+    let mut reader = Reader::new(bytes.strip_prefix(&PREFIX)?);
+    loop {
+        let start = bytes.len() - reader.remaining();
+        let Token::Text(text) = reader.token().ok()? else { continue };
+        let end = bytes.len() - reader.remaining();
+        // The first name of a value cannot be a reference.
+        let tag = if bytes[start] == NAME { NAME } else { TEXT };
+        let length = (text.len() as u128).to_le_bytes();
+        return Some(
+            [&bytes[..start], &[tag, MARKED_LENGTH], &length[..9], text.as_bytes(), &bytes[end..]].concat(),
+        );
     }
 }
 
