@@ -8,6 +8,7 @@ use bytes::Bytes;
 use quorate_core::schema::Dropped;
 use quorate_raft::client::{self, Queryable};
 use quorate_raft::state_machine::Command;
+use quorate_raft::state_machine::SnapshotWriter;
 use quorate_raft::{ApplyContext, StateMachine};
 use quorate_transport::{Codec, SelfDescribing};
 use serde::Serialize;
@@ -64,7 +65,7 @@ pub(crate) trait State: Debug + Send + Sync {
     fn run_migration(&mut self, versions: RangeInclusive<u32>, context: ApplyContext);
     /// Replaces this state with a snapshot of `other`.
     fn restore_snapshot_of(&mut self, other: &dyn State) -> Result<Dropped, String>;
-    fn snapshot_bytes(&self) -> Result<Bytes, String>;
+    fn snapshot_view(&self) -> SnapshotWriter;
     fn as_any(&self) -> &dyn Any;
 
     fn run_command(&mut self, command: &Value, context: ApplyContext) -> Result<Value, String> {
@@ -138,15 +139,17 @@ impl<S: Machine> State for S {
     }
 
     fn restore_snapshot_of(&mut self, other: &dyn State) -> Result<Dropped, String> {
-        let mut dropped =
-            Dropped { is_upgrade: self.version() > other.version(), ..Dropped::new(self.schema()) };
-        self.restore_noting(&mut &other.snapshot_bytes()?[..], &mut dropped)
-            .map_err(|error| error.to_string())?;
+        let snapshot = other.snapshot_view();
+        let mut dropped = Dropped::new(self.schema());
+        dropped.is_upgrade = self.version() > other.version();
+        dropped.author = snapshot.author().cloned().map(Box::new);
+        let bytes = snapshot.into_bytes().map_err(|error| error.to_string())?;
+        self.restore_noting(&mut &bytes[..], &mut dropped).map_err(|error| error.to_string())?;
         Ok(dropped)
     }
 
-    fn snapshot_bytes(&self) -> Result<Bytes, String> {
-        self.self_describing_snapshot().into_bytes().map_err(|error| error.to_string())
+    fn snapshot_view(&self) -> SnapshotWriter {
+        self.self_describing_snapshot()
     }
 
     fn as_any(&self) -> &dyn Any {

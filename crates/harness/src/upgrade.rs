@@ -16,10 +16,8 @@ pub(crate) fn as_newest(
 ) -> Result<(Box<dyn State>, Dropped), Violation> {
     let (newest, dropped) =
         convert(releases.newest(), state).map_err(|error| Violation::new(UPGRADE, error))?;
-    match dropped.is_empty() || !dropped.schema.is_strict() {
-        true => Ok((newest, dropped)),
-        false => Err(Violation::new(UPGRADE, dropped.to_string())),
-    }
+    dropped.check().map_err(|error| Violation::new(UPGRADE, error))?;
+    Ok((newest, dropped))
 }
 
 /// `state` is the one that the new version has `when`.
@@ -28,9 +26,9 @@ pub(crate) fn check_rollback(releases: &Releases, state: &dyn State, when: &str)
     let failed = |error: String| Violation::new(ROLLBACK, format!("{what}: {error}"));
     let (old, dropped) = convert(&*releases.0[0], state).map_err(failed)?;
     let is_versioned = old.version() < state.version();
-    if !dropped.is_empty() && dropped.schema.is_strict() && (dropped.may_be_renamed || !is_versioned) {
+    if let Err(error) = dropped.check() {
         let advice = if is_versioned { "" } else { "\nif the field is new, raise APPLICATION_VERSION" };
-        return Err(failed(format!("{dropped}{advice}")));
+        return Err(failed(format!("{error}{advice}")));
     }
     let (again, _) = convert(releases.newest(), &*old).map_err(failed)?;
     let cause = if dropped.is_empty() { String::new() } else { format!(": {dropped}") };

@@ -13,7 +13,7 @@ struct Counter {
 impl SerdeStateMachine for Counter {
     type Command = u64;
     type Response = u64;
-    const SCHEMA: Schema = Schema::strict();
+    const SCHEMA: Schema = Schema::exact();
 
     fn apply(&mut self, amount: u64, _: &ApplyContext) -> u64 {
         self.total = self.total.saturating_add(amount);

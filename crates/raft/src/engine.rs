@@ -40,6 +40,7 @@ mod transitions;
 mod trial;
 mod verification;
 mod versions;
+mod vocabularies;
 
 use std::hash::{Hash, Hasher};
 
@@ -151,6 +152,7 @@ pub struct Engine {
     admin: Admin,
     stop_checks: StopChecks,
     handshake: Handshake,
+    vocabularies: vocabularies::Vocabularies,
     readiness: Readiness,
     verification: Verification,
     sleep: Sleep,

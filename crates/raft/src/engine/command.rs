@@ -30,7 +30,7 @@ pub(super) struct Conditions {
 impl EncodedCommand {
     /// Encodes a command for the node that has this status. Pass it through [`wrap`](Self::wrap) next.
     ///
-    /// A state machine with a strict schema needs [`with_schema`](Self::with_schema) instead.
+    /// A state machine with an exact or strict schema needs [`with_schema`](Self::with_schema) instead.
     ///
     /// # Errors
     ///

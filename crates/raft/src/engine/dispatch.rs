@@ -3,6 +3,7 @@
 use quorate_core::{NodeId, StoreId};
 
 use super::handshake::{self, Sender};
+use super::proposals::Forward;
 use super::replication::{self, Chunk, follower};
 use super::state::{Flags, State};
 use super::{Engine, Event, TERM_MAX, admission, sleep};
@@ -44,16 +45,21 @@ impl Engine {
         let (state, from) = (&mut self.state, sender.node);
         let is_current = match control {
             Control::Hello(hello) => {
+                let (format, is_reply) = (hello.format, hello.is_reply);
                 if self.handshake.hello_received(state, &mut self.admin, sender, hello) {
                     self.verification.peer_restarted(from);
                     let has_calls = self.proposals.deadline().or(self.reads.deadline()).is_some();
                     self.readiness.greeted(state, from, has_calls);
+                }
+                if state.recent_hello(from).is_some() {
+                    self.vocabularies.hello_received(state, from, format, is_reply);
                 }
                 return;
             }
             Control::Repair(message) => return self.repair_received(sender, message),
             // A removed node hears of no new term, but must still learn how its calls ended.
             Control::Query { .. } | Control::StopCheck(..) => true,
+            Control::Vocabulary { .. } => true,
             Control::Report { .. } => sender.term >= state.term(),
             _ => sender.term == state.term(),
         };
@@ -84,6 +90,15 @@ impl Engine {
             Control::StopCheck(number, step) => {
                 let status = self.status();
                 self.stop_checks.received(&mut self.state, &status, sender, number, step);
+            }
+            Control::Vocabulary { boot, is_reply, bytes } => {
+                self.vocabularies.received(state, from, boot, is_reply, bytes);
+            }
+            Control::PartlyForwarded { boot, sequence, first, unfit }
+                if from_leader && boot == state.boot =>
+            {
+                self.proposals.fail_unfit(state, sequence, unfit);
+                self.proposals.forward_answered(state, &self.applying, from, sequence, first);
             }
             Control::Configure(next) => self.membership.configure_requested(state, next),
             Control::Transfer(target) => self.membership.transfer.begin(state, target),
@@ -227,14 +242,14 @@ impl Engine {
                 self.lead()
             }
             Payload::Forward { boot, sequence, commands } => {
-                let (replication, is_closed) = (&mut self.replication, self.membership.transfer.is_drained());
+                let forward = Forward { from, boot, sequence, commands };
+                let is_closed = self.membership.transfer.is_drained();
                 self.proposals.forward_received(
                     state,
-                    replication,
+                    &mut self.replication,
+                    &mut self.vocabularies,
                     is_closed,
-                    (from, boot),
-                    sequence,
-                    commands,
+                    forward,
                 );
             }
             Payload::Forwarded { boot, sequence, first }

@@ -100,13 +100,14 @@ impl Engine {
             self.proposals.refuse_waiting(state, &error);
         }
         let is_encoded = self.proposals.encode(state, |state| self.handshake.known_revision(state));
-        if !is_encoded {
+        let is_prepared = is_encoded && self.vocabularies.is_introduced(state);
+        if !is_prepared {
             self.handshake.ask_for_revision(state, &self.admin);
         }
-        let may_send = is_encoded && !self.verification.is_starting();
+        let may_send = is_prepared && !self.verification.is_starting();
         if state.is_leader() {
             if may_send && !self.membership.transfer.is_active() {
-                self.proposals.append_waiting(state, &mut self.replication);
+                self.proposals.append_waiting(state, &mut self.replication, &mut self.vocabularies);
             }
         } else if let Some(leader) = state.leader() {
             let may_be_member = state.log.last() == 0 || state.is_member(state.node());

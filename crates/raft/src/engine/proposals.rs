@@ -14,10 +14,11 @@ use super::command::{Conditions, EncodedCommand};
 use super::replication::{self, Replication};
 use super::stamped::{is_stamped, stamp, unstamp};
 use super::state::State;
+use super::vocabularies::{Vocabularies, mark_as_newer};
 use super::{Committed, Output, ProposalId};
 use crate::engine::compat::format_1;
 use crate::types::entry::{ENTRY_OVERHEAD_BYTES, Entry, EntryId, EntryPayload, Index, Term};
-use crate::types::envelope::{Control, Envelope};
+use crate::types::envelope::{Control, Envelope, Unfit};
 use crate::types::error::ProposeError;
 use crate::types::membership::Revision;
 use crate::types::message::Payload;
@@ -76,6 +77,14 @@ struct Forwarded {
     tickets: Vec<Option<Ticket>>,
 }
 
+/// The commands that another node's process has forwarded to this leader.
+pub(super) struct Forward {
+    pub(super) from: NodeId,
+    pub(super) boot: BootId,
+    pub(super) sequence: u64,
+    pub(super) commands: Vec<Bytes>,
+}
+
 impl Proposals {
     pub(super) fn deadline(&self) -> Option<Time> {
         super::earliest([self.sweep, self.paused])
@@ -132,7 +141,11 @@ impl Proposals {
     }
 
     pub(super) fn propose(&mut self, state: &mut State, id: ProposalId, command: EncodedCommand) {
-        let (counted, EncodedCommand { bytes: command, conditions, .. }) = (command.len(), command);
+        let counted = command.len();
+        let EncodedCommand { bytes: mut command, conditions, .. } = command;
+        if state.attachment.marks_commands && is_version_uncommitted(state) {
+            command = mark_as_newer(command);
+        }
         let stored = conditions.is_none().then(|| (command.len(), entry_bytes_max(state)));
         let mut limits = [(counted, state.config.command_bytes_max)].into_iter().chain(stored);
         if let Some((len, max)) = limits.find(|(len, max)| len > max) {
@@ -243,10 +256,20 @@ impl Proposals {
         self.paused.get_or_insert(state.now + state.config.heartbeat_interval / 4);
     }
 
-    /// Appends as the leader, and fails what would leave too much uncommitted.
-    pub(super) fn append_waiting(&mut self, state: &mut State, replication: &mut Replication) {
+    /// Appends as the leader. It fails what a member cannot decode, and what would leave too much uncommitted.
+    pub(super) fn append_waiting(
+        &mut self,
+        state: &mut State,
+        replication: &mut Replication,
+        vocabularies: &mut Vocabularies,
+    ) {
         let mut entries = Vec::with_capacity(self.waiting.len());
+        let proposer = (state.node(), state.boot);
         while let Some(Waiting { ticket, command }) = self.next_waiting() {
+            if let Some(unfit) = vocabularies.check(state, proposer, &command) {
+                self.fail(state, ticket.id, unfit.into());
+                continue;
+            }
             let (index, cost) =
                 (state.log.last() + 1 + entries.len() as u64, command.len() + ENTRY_OVERHEAD_BYTES);
             if !replication.reserve(state, index, cost) {
@@ -301,11 +324,11 @@ impl Proposals {
         &mut self,
         state: &mut State,
         replication: &mut Replication,
+        vocabularies: &mut Vocabularies,
         is_closed: bool,
-        sender @ (from, boot): (NodeId, BootId),
-        sequence: u64,
-        commands: Vec<Bytes>,
+        Forward { from, boot, sequence, mut commands }: Forward,
     ) {
+        let sender = (from, boot);
         replication::call_forwarded(state, from);
         if !state.is_leader()
             || (self.received.len() >= FORWARDING_BOOTS_MAX && !self.received.contains_key(&sender))
@@ -317,19 +340,37 @@ impl Proposals {
             return;
         }
         *newest = sequence;
-        let (max, last) = (entry_bytes_max(state), state.log.last());
-        let too_large = commands.iter().any(|command| command.len() > max);
-        let unsupported =
-            format_1::is_used_by_leader(state) && commands.iter().any(|command| is_stamped(command));
-        let is_refused =
-            is_closed || !state.is_member(from) || too_large || unsupported || commands.is_empty();
-        let bytes = commands.iter().map(|command| command.len() + ENTRY_OVERHEAD_BYTES).sum();
-        if is_refused || !replication.reserve(state, last + commands.len() as u64, bytes) {
-            return state.send(from, Payload::Forwarded { boot, sequence, first: None });
+
+        let mut unfit = BTreeMap::new();
+        let mut position = 0;
+        commands.retain(|command| {
+            let cause = vocabularies.check(state, sender, command);
+            let is_fit = cause.is_none();
+            if let Some(cause) = cause {
+                unfit.insert(position, cause);
+            }
+            position += 1;
+            is_fit
+        });
+        let first = if is_closed { None } else { append_forwarded(state, replication, from, commands) };
+        if unfit.is_empty() {
+            state.send(from, Payload::Forwarded { boot, sequence, first });
+        } else {
+            state.send_control(from, Control::PartlyForwarded { boot, sequence, first, unfit });
         }
-        let entries = commands.into_iter().zip(last + 1..);
-        state.append(entries.map(|(command, index)| command_entry(state, index, command)).collect());
-        state.send(from, Payload::Forwarded { boot, sequence, first: Some(last + 1) });
+    }
+
+    /// Fails the commands that the leader has left out of a forward. The others then have consecutive indexes.
+    pub(super) fn fail_unfit(&mut self, state: &mut State, sequence: u64, mut unfit: BTreeMap<u32, Unfit>) {
+        let Some(mut forwarded) = self.forwarded.remove(&sequence) else { return };
+        for (ticket, position) in std::mem::take(&mut forwarded.tickets).into_iter().zip(0..) {
+            match (unfit.remove(&position), ticket) {
+                (None, ticket) => forwarded.tickets.push(ticket),
+                (Some(cause), Some(ticket)) => self.fail(state, ticket.id, cause.into()),
+                (Some(_), None) => {}
+            }
+        }
+        self.forwarded.insert(sequence, forwarded);
     }
 
     #[cfg(feature = "driver")]
@@ -465,6 +506,41 @@ impl Proposals {
         self.count -= 1;
         self.undecided.remove(&id);
         state.outbox.push(Output::ProposalFailed { id, error });
+    }
+}
+
+/// On a leader: returns the index of the first command, or `None` if it refuses them all.
+fn append_forwarded(
+    state: &mut State,
+    replication: &mut Replication,
+    from: NodeId,
+    commands: Vec<Bytes>,
+) -> Option<Index> {
+    let max = entry_bytes_max(state);
+    let too_large = commands.iter().any(|command| command.len() > max);
+    let unsupported =
+        format_1::is_used_by_leader(state) && commands.iter().any(|command| is_stamped(command));
+    if !state.is_member(from) || too_large || unsupported || commands.is_empty() {
+        return None;
+    }
+    let last = state.log.last();
+    let bytes = commands.iter().map(|command| command.len() + ENTRY_OVERHEAD_BYTES).sum();
+    if !replication.reserve(state, last + commands.len() as u64, bytes) {
+        return None;
+    }
+    let entries = commands.into_iter().zip(last + 1..);
+    state.append(entries.map(|(command, index)| command_entry(state, index, command)).collect());
+    Some(last + 1)
+}
+
+/// Whether older programs may still apply this node's commands.
+fn is_version_uncommitted(state: &State) -> bool {
+    state.attachment.application_version > Some(state.log.committed_configuration().application_version())
+}
+
+impl From<Unfit> for ProposeError {
+    fn from(Unfit { reason, members }: Unfit) -> Self {
+        Self::Incompatible { reason, members }
     }
 }
 

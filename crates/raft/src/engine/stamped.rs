@@ -134,6 +134,11 @@ pub(super) fn command(bytes: &[u8]) -> Option<&[u8]> {
     }
 }
 
+/// The application's command in any proposal, if that has one.
+pub(super) fn application_command(bytes: &[u8]) -> Option<&[u8]> {
+    if is_stamped(bytes) { command(bytes) } else { Some(bytes) }
+}
+
 /// On a leader: fills in the clocks of a stamped command.
 pub(super) fn stamp(state: &State, command: Bytes) -> Bytes {
     if !is_stamped(&command) || state.configuration().is_format_1() {

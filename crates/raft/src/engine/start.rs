@@ -16,6 +16,7 @@ use super::state::{Attachment, State};
 use super::stop_checks::StopChecks;
 use super::tasks::Task;
 use super::verification::Verification;
+use super::vocabularies::Vocabularies;
 use super::{AnyApplier, Applier, BootId, Engine, Event, Snapshots, Time, versions};
 use crate::storage::{Recovered, Storage};
 use crate::types::config::Config;
@@ -92,6 +93,7 @@ impl Engine {
             admin: Admin::default(),
             stop_checks: StopChecks::default(),
             handshake: Handshake::new(&state, has_log),
+            vocabularies: Vocabularies::default(),
             readiness: Readiness::default(),
             verification: Verification::default(),
             sleep: Sleep::default(),
@@ -133,8 +135,11 @@ impl Engine {
             has_digest: applier.state.has_digest,
             has_type_layout: facts.type_layout.is_some(),
             is_bincode: facts.is_bincode,
+            has_vocabulary: facts.vocabulary.is_some(),
+            marks_commands: facts.schema.is_exact() && facts.has_typed_commands,
             ..Attachment::default()
         };
+        self.vocabularies = Vocabularies::new(facts.vocabulary.clone());
         if applier.uses_time() {
             state.clocks.enable();
         }

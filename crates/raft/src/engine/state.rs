@@ -87,6 +87,10 @@ pub(super) struct Attachment {
     pub(super) has_digest: bool,
     /// Whether the tags of digests tell the state's types apart.
     pub(super) has_type_layout: bool,
+    /// Whether this node describes its command type to its peers.
+    pub(super) has_vocabulary: bool,
+    /// Whether its commands are marked while its application version is not committed.
+    pub(super) marks_commands: bool,
     pub(super) tries_migrations: bool,
     pub(super) trial: Trial,
     /// When the last trial ended.

@@ -14,7 +14,13 @@ pub(super) fn ready_format(state: &State) -> u8 {
     let wants = state.attachment.application_version.is_some()
         && state.config.format_revision >= 1
         && state.config.format_version >= 2;
-    if wants || state.configuration().revision.is_some() { Hello::FORMAT_2_1 } else { 2 }
+    if !wants && state.configuration().revision.is_none() {
+        2
+    } else if state.attachment.has_vocabulary {
+        Hello::FORMAT_VOCABULARY
+    } else {
+        Hello::FORMAT_2_1
+    }
 }
 
 /// Whether a peer's latest hello said that it reads format 2.1.

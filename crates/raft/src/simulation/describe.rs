@@ -73,6 +73,9 @@ fn control(control: &Control) -> String {
         Control::Report { .. } => "ReportMembers".to_owned(),
         Control::Configure(_) => "ChangeMembers".to_owned(),
         Control::Transfer(to) => format!("TransferLeadership to node {to}"),
+        Control::Vocabulary { is_reply, .. } => {
+            if *is_reply { "VocabularyReply" } else { "Vocabulary" }.to_owned()
+        }
         Control::LeaseRead { .. } => "LeaseRead".to_owned(),
         Control::Digest(index, _) => format!("Digest of index {index}"),
         other => format!("{other:?}"),

@@ -1,5 +1,8 @@
 //! The extensible form of a message between nodes.
 
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
 use quorate_core::{BootId, NodeId, StoreId};
 
 use crate::types::entry::{EntryId, Index, Term};
@@ -24,10 +27,15 @@ impl Envelope {
         }
     }
 
-    /// Whether it answers a hello or a request for a digest.
+    /// Whether it answers a hello, a vocabulary or a request for a digest.
     pub(crate) fn is_control_reply(&self) -> bool {
         let Contents::Control(_, message) = &self.0 else { return false };
-        matches!(message.control, Control::Hello(Hello { is_reply: true, .. }) | Control::Digest(..))
+        matches!(
+            message.control,
+            Control::Hello(Hello { is_reply: true, .. })
+                | Control::Digest(..)
+                | Control::Vocabulary { is_reply: true, .. }
+        )
     }
 
     pub(crate) fn pulse(&self) -> Pulse {
@@ -139,6 +147,29 @@ pub(crate) enum Control {
     Comparison(Comparison),
     /// A step of the check with this number. Release 0.1.2 ignores it.
     StopCheck(u64, StopCheck),
+    /// The encoded fields and variants of the sender's command type. It is valid in any term.
+    Vocabulary {
+        boot: BootId,
+        is_reply: bool,
+        bytes: Bytes,
+    },
+    /// Replaces `Payload::Forwarded` if some commands are unfit. The leader has appended the others from index `first` on, unless
+    /// that is `None`.
+    PartlyForwarded {
+        boot: BootId,
+        sequence: u64,
+        first: Option<Index>,
+        /// The unfit commands, by their position in the forward.
+        unfit: BTreeMap<u32, Unfit>,
+    },
+}
+
+/// Why a leader keeps a command out of the log.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Unfit {
+    pub(crate) reason: String,
+    /// The members that cannot decode the command.
+    pub(crate) members: Vec<NodeId>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -203,7 +234,7 @@ pub(crate) enum Comparison {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Hello {
     pub(crate) is_reply: bool,
-    /// The highest format that the sender is ready to use: 2, or [`Hello::FORMAT_2_1`].
+    /// The highest format that the sender is ready to use: 2, [`Hello::FORMAT_2_1`] or [`Hello::FORMAT_VOCABULARY`].
     pub(crate) format: u8,
     /// The version of the sender's configuration.
     pub(crate) version: Index,
@@ -221,6 +252,8 @@ pub(crate) struct Hello {
 
 impl Hello {
     pub(crate) const FORMAT_2_1: u8 = 3;
+    /// Format 2.1, and the sender also exchanges [`Control::Vocabulary`]. Earlier releases take it for format 2.1.
+    pub(crate) const FORMAT_VOCABULARY: u8 = 4;
 }
 
 /// What format 2.1 adds to a hello.

@@ -3,6 +3,7 @@
 mod admin;
 mod misconfiguration;
 
+use quorate_core::NodeId;
 #[doc(no_inline)]
 pub use quorate_core::{HasOutcome, Outcome};
 
@@ -110,6 +111,19 @@ pub enum ProposeError {
         /// The version that the cluster has committed.
         current: u32,
     },
+    /// Not committed: some members could not decode the command, for example because their program lacks its variant.
+    /// See [changing the state machine](crate::manual::changing_the_state_machine).
+    #[error(
+        "not committed: the members {} cannot decode the command, because {reason}; upgrade them first",
+        members.iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ")
+    )]
+    #[non_exhaustive]
+    Incompatible {
+        /// What those members lack.
+        reason: String,
+        /// The members that cannot decode the command.
+        members: Vec<NodeId>,
+    },
     /// Not committed: this node is [quarantined](crate::manual::repair).
     #[error(
         "not committed: this node is quarantined until its damaged data is rebuilt; retry on another node"
@@ -131,6 +145,7 @@ impl ProposeError {
             | Self::Misconfigured(_)
             | Self::Unsupported(_)
             | Self::VersionRequired { .. }
+            | Self::Incompatible { .. }
             | Self::NotRunning => Outcome::NotDone,
             Self::TimedOut
             | Self::LeaderLost

@@ -17,7 +17,7 @@ use std::ops::RangeInclusive;
 #[doc(no_inline)]
 pub use bytes::Bytes;
 pub use quorate_core::Schema;
-use quorate_core::schema::Dropped;
+use quorate_core::schema::{Dropped, Shape};
 
 pub use self::checkpoint::Checkpoint;
 pub use self::codec::ResponseCodec;
@@ -177,7 +177,7 @@ pub trait StateMachine: Send + Sync + 'static {
         None
     }
 
-    /// What happens to stored fields that a `Typed` command lacks. The default is lenient. Called once.
+    /// What happens to stored fields that a `Typed` command lacks. Return [`Schema::exact`]; the default is lenient. Called once.
     fn schema(&self) -> Schema {
         Schema::lenient()
     }
@@ -266,6 +266,10 @@ pub trait Command: Send + Sized + 'static {
     fn type_layout() -> u64 {
         0
     }
+
+    /// Describes the type, if its encoding has names. Overridden by `Typed` only.
+    #[doc(hidden)]
+    const SHAPES: Option<fn() -> Vec<Shape>> = None;
 
     /// Recognizes the output of `encode`, if `encode_self_describing` replaces that.
     #[doc(hidden)]

@@ -1,5 +1,5 @@
 use bytes::Bytes;
-use quorate_core::schema::Dropped;
+use quorate_core::schema::{Dropped, Shape};
 use quorate_transport::{Bincode, Codec, CodecError, SelfDescribing};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -12,8 +12,8 @@ use crate::types::state_machine::{Command, CommandError, ResponseCodec};
 /// [changing the state machine](crate::manual::changing_the_state_machine). `Node::propose` refuses a value that
 /// does not decode from its own encoding, or that is nested more than 512 levels deep.
 ///
-/// The variants of an `untagged` enum must be distinct, or serde reads a later one as an earlier one. A strict schema refuses such a
-/// command only if a field with data is lost.
+/// The variants of an `untagged` enum must be distinct, or serde reads a later one as an earlier one. An exact schema refuses such a
+/// command only if a field is lost.
 ///
 /// A cluster that has not reached format 2.1 stores the output of [`encode`](Command::encode), which is bincode. That
 /// has no names, and cannot express serde's `skip_serializing_if`, `flatten`, `tag` and `untagged`.
@@ -60,6 +60,8 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Command for Typed<T> {
     fn type_layout() -> u64 {
         SelfDescribing::layout::<T>(0)
     }
+
+    const SHAPES: Option<fn() -> Vec<Shape>> = Some(SelfDescribing::shapes::<T>);
 
     const IS_BINCODE: Option<fn(&[u8]) -> bool> = Some(|bytes| !SelfDescribing::has_prefix(bytes));
 }

@@ -331,3 +331,81 @@ async fn allowed_changes_raise_no_alarm() {
     upgrade::<WithMode, Named>().await;
     upgrade::<Flat, FlatWithMode>().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_new_disk_refuses_what_the_old_disk_refuses() {
+    async fn replace_host<Old, New>()
+    where
+        Old: StateMachine<Command: From<String>> + Default,
+        New: StateMachine + Default,
+    {
+        let mut group = filled::<Old>(|config| config.snapshot_keep_entries = 0).await;
+        group.stop(3).await;
+        group.disks.insert(3, quorate_wal::SimulatedDisk::new(9));
+        let reason = soon(deploy::<New>(&mut group, 3).await.unwrap().stopped()).await.to_string();
+        assert!(reason.contains("lacks the stored field `entries`"), "{reason}");
+        assert_refused(deploy::<New>(&mut group, 3).await, "`entries`");
+    }
+    // The old field's value does not fit the new field, so the change does not look like a rename.
+    program!(StrictList { list: Vec<String>, #[serde(skip)] map: Map }, |it| &mut it.map, {
+        const SCHEMA: Schema = Schema::strict();
+    });
+    program!(ExactList { list: Vec<String>, #[serde(skip)] map: Map }, |it| &mut it.map, {
+        const SCHEMA: Schema = Schema::exact();
+    });
+    replace_host::<Strict, StrictList>().await;
+    replace_host::<Strict, ExactList>().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rollback_tells_a_skipped_field_from_a_renamed_one() {
+    fn seven() -> u64 {
+        7
+    }
+    program!(Old { entries: Map, #[serde(skip_serializing_if = "Option::is_none")] limit: Option<u64> }, |it| &mut it.entries, {
+        const SCHEMA: Schema = Schema::strict();
+    });
+    program!(
+        Added { entries: Map, #[serde(skip_serializing_if = "Option::is_none")] limit: Option<u64>, #[serde(default = "seven")] retries: u64 },
+        |it| &mut it.entries,
+        {
+            const APPLICATION_VERSION: u32 = 1;
+        }
+    );
+    program!(
+        Aliased {
+            entries: Map,
+            #[serde(alias = "limit", default = "seven")]
+            retries: u64
+        },
+        |it| &mut it.entries,
+        {
+            const APPLICATION_VERSION: u32 = 1;
+        }
+    );
+    let mut group = filled::<Old>(|_| {}).await;
+    try_out::<Added>(&mut group).await;
+    try_out::<Old>(&mut group).await;
+    try_out::<Aliased>(&mut group).await;
+    assert_refused(deploy::<Old>(&mut group, 3).await, "`retries`");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_field_is_removed_in_two_steps_that_can_each_be_rolled_back() {
+    program!(Used { entries: Map, flag: bool }, |it| &mut it.entries, {
+        const SCHEMA: Schema = Schema::exact();
+    });
+    program!(Unused { entries: Map, flag: bool }, |it| &mut it.entries, {
+        const SCHEMA: Schema = Schema::exact().removed(&["flag"]);
+    });
+    program!(Deleted { entries: Map }, |it| &mut it.entries, {
+        const APPLICATION_VERSION: u32 = 1;
+        const SCHEMA: Schema = Schema::exact().removed(&["flag"]);
+    });
+    let mut group = filled::<Used>(|_| {}).await;
+    try_out::<Unused>(&mut group).await;
+    try_out::<Used>(&mut group).await;
+    try_out::<Deleted>(&mut group).await;
+    assert_refused(deploy::<Used>(&mut group, 3).await, "has removed or renamed `flag`");
+    try_out::<Unused>(&mut group).await;
+}

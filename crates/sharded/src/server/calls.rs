@@ -81,9 +81,11 @@ impl Shared {
             Err(ProposeError::VersionRequired { required, current, .. }) => {
                 Served::needs_version(required, current)
             }
-            Err(error @ (ProposeError::TooLarge { .. } | ProposeError::Encode(_))) => {
-                Served::Rejected(error.to_string().trim_start_matches("not done: ").to_owned())
-            }
+            Err(
+                error @ (ProposeError::TooLarge { .. }
+                | ProposeError::Encode(_)
+                | ProposeError::Incompatible { .. }),
+            ) => Served::Rejected(error.to_string().trim_start_matches("not done: ").to_owned()),
             Err(error) if error.outcome() == Outcome::NotDone => unavailable(&error),
             Err(error) => return Err(error.into()),
         })

@@ -4,7 +4,7 @@ use std::io::Read;
 use std::ops::{Deref, RangeInclusive};
 
 use bytes::Bytes;
-use quorate_core::schema::Dropped;
+use quorate_core::schema::{Dropped, Shape};
 use quorate_raft::state_machine::{Command, CommandError, RestoreError, Schema, SnapshotWriter, Typed};
 use quorate_raft::{ApplyContext, SerdeStateMachine, StateMachine};
 use quorate_transport::SelfDescribing;
@@ -171,6 +171,8 @@ impl<T: Stored> Command for Entry<T> {
             Self::decode_slice(bytes)
         }
     }
+
+    const SHAPES: Option<fn() -> Vec<Shape>> = Typed::<T::Command>::SHAPES;
 
     fn type_layout() -> u64 {
         Typed::<T::Command>::type_layout()

@@ -1,5 +1,6 @@
 //! The state machine of one range. Its log alone decides which keys the range serves.
 
+mod authored;
 mod offspring;
 mod recovery;
 mod sessions;
@@ -12,7 +13,6 @@ use bytes::Bytes;
 use quorate_core::Fingerprint;
 use quorate_core::schema::Dropped;
 use quorate_raft::{ApplyContext, SerdeStateMachine};
-use quorate_transport::SelfDescribing;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::offspring::{FIRST_SNAPSHOT, Offspring};
@@ -290,8 +290,10 @@ impl<S: Shard> Range<S> {
     /// A replica with a newer program may have encoded them.
     fn decode_adopted(&self, bytes: &[u8]) -> Result<Contents<S>, String> {
         let mut dropped = Dropped::new(S::SCHEMA);
-        let contents =
-            SelfDescribing::new().decode_noting(bytes, &mut dropped).map_err(|error| error.to_string())?;
+        let contents = Contents::decode_authored(bytes, &mut dropped)?;
+        if S::SCHEMA.is_exact() {
+            return dropped.check().map(|()| contents);
+        }
         let is_upgrade = S::APPLICATION_VERSION > self.application_version;
         if is_upgrade { dropped } else { dropped.allowing_additions() }.enforce::<S>().map(|()| contents)
     }
@@ -302,7 +304,10 @@ impl<S: Shard> Range<S> {
         let Contents { state, sessions, time, restore } = &mut self.contents;
         let leaving = if kept.is_some() { state.split(&start) } else { std::mem::take(state) };
         let leaving = Contents { state: leaving, sessions: sessions.clone(), time: *time, restore: *restore };
-        match encode(&leaving).and_then(|bytes| decode::<Contents<S>>(&bytes).map(|_| bytes)) {
+        match leaving
+            .encode_authored(self.application_version)
+            .and_then(|bytes| decode::<Contents<S>>(&bytes).map(|_| bytes))
+        {
             Ok(bytes) => self.keep_frozen(bytes),
             Err(error) => {
                 if kept.is_some() {

@@ -52,7 +52,7 @@ pub trait Shard: Default + Serialize + DeserializeOwned + Send + Sync + 'static 
         self.sizes().fold(0, |sum, (_, bytes)| sum.saturating_add(bytes))
     }
 
-    /// What happens to stored fields that the state or a command lacks. Set it to [`Schema::strict`], so that the server stops
+    /// What happens to stored fields that the state or a command lacks. Set it to [`Schema::exact`], so that the server stops
     /// instead of losing them. The default drops and logs them, and keeps a range's snapshot that had them as a backup.
     const SCHEMA: Schema = Schema::lenient();
 

@@ -218,7 +218,7 @@ impl From<ProposeError> for Failure {
             ProposeError::TooLarge { .. } => Code::TooLarge,
             ProposeError::Encode(_) => Code::Codec,
             ProposeError::Unsupported(_) => Code::Refused,
-            ProposeError::VersionRequired { .. } => Code::VersionRequired,
+            ProposeError::VersionRequired { .. } | ProposeError::Incompatible { .. } => Code::VersionRequired,
             ProposeError::SessionExpired => Code::SessionExpired,
             ProposeError::Superseded { .. } => Code::Indeterminate,
             ProposeError::ResponseLost => Code::ResponseLost,

@@ -103,17 +103,21 @@ impl AnyApplier {
         let state = &mut self.state;
         let ledger = &mut state.checkpoint.ledger;
         let mut first = Vec::new();
+        let mut author = None;
         if is_format_2 {
             let header = framing::read_header(snapshot).map_err(RestoreError::from);
-            (*ledger, first) = header.map_err(ApplyError::machine)?;
+            let header = header.map_err(ApplyError::machine)?;
+            *ledger = header.ledger;
+            author = header.author.map(Box::new);
+            first = header.first;
         }
         // A snapshot may have no header.
         ledger.application = ledger.application.max(version);
         let is_upgrade = state.facts.application_version > ledger.application.unwrap_or(0);
         state.check_version()?;
-        let mut dropped = Dropped { is_upgrade, ..Dropped::new(state.facts.schema) };
+        let mut dropped = Dropped { is_upgrade, author, ..Dropped::new(state.facts.schema) };
         self.machine.restore(&mut first.as_slice().chain(snapshot), &mut dropped)?;
-        state.drops.admit(dropped).map_err(|error| ApplyError::machine(RestoreError(error)))
+        state.drops.admit_snapshot(dropped).map_err(|error| ApplyError::machine(RestoreError(error)))
     }
 }
 
@@ -139,10 +143,10 @@ impl AnyApplier {
         self.state.checkpoint.ledger.stamped.0
     }
 
-    /// Under a strict schema: a nonzero hash of 24 bits that tells this program from its other versions.
+    /// Under `Schema::strict`: a nonzero hash of 24 bits that tells this program from its other versions.
     pub(crate) fn program(&self) -> Option<u32> {
         let facts = &self.state.facts;
-        if !facts.schema.is_strict() {
+        if !facts.schema.is_strict() || facts.schema.is_exact() {
             return None;
         }
         let types = facts.type_layout.unwrap_or(0) ^ self.machine.command_layout().rotate_left(32);

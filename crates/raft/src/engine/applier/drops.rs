@@ -1,25 +1,46 @@
 //! Decides whether the state machine may drop stored fields that its types lack.
 
+use std::collections::BTreeSet;
+
 use quorate_core::schema::Dropped;
 
 #[derive(Default)]
 pub(crate) struct Drops {
-    /// Whether this program has read this node's data before, or the node has joined with none. A field that the program does not
-    /// know, in data of its own version, then comes from a newer version that is not committed, and so is not in use yet.
+    /// For `Schema::strict`: whether this program has read this node's data before, or the node has joined with none. Data without a
+    /// recorded author is then taken to come from a newer version that is not committed.
     pub(crate) has_read_data: bool,
+    /// The fields that this node has already dropped from a snapshot, and has in a backup.
+    pub(crate) backed_up: BTreeSet<String>,
     /// What was dropped since the last report.
     unreported: Dropped,
 }
 
 impl Drops {
-    /// Fails with the fields' names if the schema refuses to drop them.
-    #[cold]
-    pub(super) fn admit(&mut self, dropped: Dropped) -> Result<(), String> {
-        let dropped =
-            if self.has_read_data && !dropped.is_upgrade { dropped.allowing_additions() } else { dropped };
-        if dropped.schema.is_strict() && !dropped.is_empty() {
-            return Err(dropped.to_string());
+    /// Fails with the fields' names if the schema refuses to drop them from a state.
+    pub(super) fn admit_snapshot(&mut self, dropped: Dropped) -> Result<(), String> {
+        // A release before 0.1.4 recorded no author. If it has rolled back a newer version, the snapshot still has those fields.
+        let was_rolled_back = dropped.author.is_none() && dropped.fields.is_subset(&self.backed_up);
+        if was_rolled_back && self.has_read_data && !dropped.is_upgrade {
+            return self.admit(dropped.allowing_additions());
         }
+        self.admit(dropped)
+    }
+
+    /// The same for a logged command.
+    #[cold]
+    pub(super) fn admit_command(&mut self, mut dropped: Dropped) -> Result<(), String> {
+        if dropped.is_upgrade {
+            // A mark says only that the author was ahead of the cluster, as this program is.
+            dropped.is_from_newer = false;
+            dropped.absent.clear();
+        } else if self.has_read_data {
+            dropped = dropped.allowing_additions();
+        }
+        self.admit(dropped)
+    }
+
+    fn admit(&mut self, dropped: Dropped) -> Result<(), String> {
+        dropped.check()?;
         dropped.fields.iter().for_each(|field| _ = self.unreported.note(field));
         self.unreported.has_removed_data |= dropped.has_removed_data;
         Ok(())

@@ -1,18 +1,22 @@
 //! A snapshot in format 2: an optional header, then the state machine's bytes.
 //!
 //! The header is a magic prefix, a length (u64) and the ledger. It is left out if the ledger is empty, unless the
-//! state machine's bytes start with the prefix.
+//! state machine's bytes start with the prefix. For a serde state in format 2.1, the ledger also carries the [`Author`].
 
 use std::io::{self, Read, Write};
 
 use bytes::{BufMut, BytesMut};
+use quorate_core::schema::Author;
 
 use crate::storage::streams::MAGIC;
 use crate::types::state_machine::SnapshotWriter;
 use crate::types::state_machine::ledger::Ledger;
 use crate::types::wire::reader::Reader;
 
-pub(super) fn frame(ledger: Ledger, state: SnapshotWriter) -> SnapshotWriter {
+pub(super) fn frame(mut ledger: Ledger, state: SnapshotWriter) -> SnapshotWriter {
+    if let (Some(author), Some(_)) = (state.author(), ledger.application) {
+        ledger.attach_author(author.to_bytes().into());
+    }
     if ledger.is_empty() && state.serialized().is_some_and(|bytes| !bytes.starts_with(MAGIC)) {
         return state;
     }
@@ -23,18 +27,27 @@ pub(super) fn frame(ledger: Ledger, state: SnapshotWriter) -> SnapshotWriter {
     })
 }
 
-/// Returns the ledger, and the state machine's bytes that were read while looking for it.
-pub(super) fn read_header(snapshot: &mut dyn Read) -> io::Result<(Ledger, Vec<u8>)> {
+#[derive(Default)]
+pub(super) struct Header {
+    pub(super) ledger: Ledger,
+    pub(super) author: Option<Author>,
+    /// The state machine's bytes that were read while looking for the header.
+    pub(super) first: Vec<u8>,
+}
+
+pub(super) fn read_header(snapshot: &mut dyn Read) -> io::Result<Header> {
     let mut first = Vec::new();
     snapshot.take(MAGIC.len() as u64).read_to_end(&mut first)?;
     if first != MAGIC {
-        return Ok((Ledger::default(), first));
+        return Ok(Header { first, ..Header::default() });
     }
     let (mut length, mut encoded) = ([0; 8], Vec::new());
     snapshot.read_exact(&mut length)?;
     snapshot.take(u64::from_le_bytes(length)).read_to_end(&mut encoded)?;
-    let ledger = Ledger::decode(&mut Reader::new(encoded.into())).map_err(io::Error::other)?;
-    Ok((ledger, Vec::new()))
+    let mut ledger = Ledger::decode(&mut Reader::new(encoded.into())).map_err(io::Error::other)?;
+    let author = ledger.take_author().map(|bytes| Author::from_bytes(&bytes));
+    let author = author.transpose().map_err(io::Error::other)?;
+    Ok(Header { ledger, author, first: Vec::new() })
 }
 
 /// Holds the first bytes back until it is known whether they need a header.

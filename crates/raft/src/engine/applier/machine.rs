@@ -7,13 +7,15 @@ use std::ops::RangeInclusive;
 use std::panic::AssertUnwindSafe;
 #[cfg(feature = "driver")]
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use quorate_core::Schema;
-use quorate_core::schema::Dropped;
+use quorate_core::schema::{Dropped, Vocabulary};
 
 use super::ApplyError;
 #[cfg(feature = "driver")]
 use super::{Answers, ApplyState, Committed, Slot};
+use crate::engine::vocabularies::Described;
 use crate::types::entry::Index;
 use crate::types::state_machine::interceptor::Interceptor;
 use crate::types::state_machine::ledger::Ledger;
@@ -90,6 +92,8 @@ pub(crate) struct Facts {
     pub(crate) schema: Schema,
     /// Recognizes a command in bincode, if the command type is `Typed`.
     pub(crate) is_bincode: Option<fn(&[u8]) -> bool>,
+    pub(crate) has_typed_commands: bool,
+    pub(crate) vocabulary: Option<Arc<Described>>,
 }
 
 /// The user's state machine, and the values that name its types.
@@ -108,13 +112,20 @@ impl<S: StateMachine> Machine<S> {
 
 impl<S: StateMachine> AnyMachine for Machine<S> {
     fn facts(&mut self) -> Facts {
+        let application_version = self.inner.application_version();
+        let schema = self.inner.schema();
+        // A type may panic when it is inspected. A build that would then abort must have asked for the checks.
+        let shapes = S::Command::SHAPES.filter(|_| cfg!(panic = "unwind") || schema.is_exact());
         Facts {
+            has_typed_commands: S::Command::SHAPES.is_some(),
+            vocabulary: shapes
+                .and_then(|shapes| Described::share(Vocabulary::new(application_version, schema, shapes()))),
             is_on_disk: self.inner.as_disk().is_some(),
             #[cfg(feature = "driver")]
             has_response_codec: self.codec.is_some(),
-            application_version: self.inner.application_version(),
+            application_version,
             type_layout: self.inner.type_layout(),
-            schema: self.inner.schema(),
+            schema,
             is_bincode: S::Command::IS_BINCODE,
         }
     }

@@ -128,7 +128,7 @@ impl ApplyState {
         version: u32,
     ) -> Result<(), ApplyError> {
         dropped.is_upgrade = self.facts.application_version > version;
-        self.drops.admit(dropped).map_err(|error| ApplyError::at(id, error))
+        self.drops.admit_command(dropped).map_err(|error| ApplyError::at(id, error))
     }
 
     /// Checks a command that needs a newer version than the cluster has. Bincode has no names, so such a command is an

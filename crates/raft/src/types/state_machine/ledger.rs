@@ -82,7 +82,7 @@ pub(crate) struct Stamp {
 
 impl Ledger {
     pub(crate) fn is_empty(&self) -> bool {
-        self.stamped.0 == 0 && self.application.unwrap_or(0) == 0
+        self.stamped.0 == 0 && self.application.unwrap_or(0) == 0 && self.sessions.is_empty()
     }
 
     pub(crate) fn context(&self, index: Index) -> ApplyContext {
@@ -242,6 +242,20 @@ impl Ledger {
         base.sessions.into_iter().for_each(|(id, session)| self.insert(id, session));
     }
 
+    /// For a snapshot's copy of the ledger: adds the encoded author of the state, as the response of a reserved session. Releases before
+    /// 0.1.4 reject any other addition to the header. They drop this session at the next command, because it has expired.
+    pub(crate) fn attach_author(&mut self, author: Bytes) {
+        let session = Session { timeout: 0, deadline: 0, sequence: None, response: Some(author) };
+        self.sessions.insert(AUTHOR_SESSION.into(), session);
+    }
+
+    /// Removes what [`attach_author`](Self::attach_author) has added.
+    pub(crate) fn take_author(&mut self) -> Option<Bytes> {
+        let author = self.response(AUTHOR_SESSION.into())?;
+        self.close(AUTHOR_SESSION.into());
+        Some(author)
+    }
+
     /// Encodes the ledger with all sessions.
     pub(crate) fn encode(&self, out: &mut BytesMut) {
         self.encode_head(if self.application.is_some() { REVISED } else { VERSION }, out);
@@ -313,6 +327,8 @@ impl Ledger {
         Ok(ledger)
     }
 }
+
+const AUTHOR_SESSION: u128 = u128::from_be_bytes(*b"\0quorate author\0");
 
 const VERSION: u8 = 1;
 /// Adds the application version and the time between terms.

@@ -35,7 +35,7 @@ use crate::types::typed::{self, Typed};
 /// impl SerdeStateMachine for Counter {
 ///     type Command = u64;
 ///     type Response = u64;
-///     const SCHEMA: Schema = Schema::strict();
+///     const SCHEMA: Schema = Schema::exact();
 ///
 ///     fn apply(&mut self, amount: u64, _: &ApplyContext) -> u64 {
 ///         self.total = self.total.saturating_add(amount);
@@ -55,7 +55,7 @@ pub trait SerdeStateMachine: Serialize + DeserializeOwned + Send + Sync + 'stati
     /// Applies a committed command. It must be deterministic, so take the time from `context`.
     fn apply(&mut self, command: Self::Command, context: &ApplyContext) -> Self::Response;
 
-    /// What happens to stored fields that the state or a command lacks. Set it to [`Schema::strict`], so that the node stops
+    /// What happens to stored fields that the state or a command lacks. Set it to [`Schema::exact`], so that the node stops
     /// instead of losing them. The default drops them, and emits [`Event::FieldsDropped`](crate::Event::FieldsDropped).
     const SCHEMA: Schema = Schema::lenient();
 
@@ -112,7 +112,10 @@ impl<T: SerdeStateMachine> StateMachine for T {
     }
 
     fn self_describing_snapshot(&self) -> SnapshotWriter {
-        checked::<T>(at_any_depth(|codec| codec.encode(self)), "")
+        match at_any_depth(|codec| codec.encode_with_author(self, T::APPLICATION_VERSION, T::SCHEMA)) {
+            Ok((bytes, author)) => checked::<T>(Ok(bytes), "").written_by(author),
+            Err(error) => checked::<T>(Err(error), ""),
+        }
     }
 
     fn restore(&mut self, snapshot: Bytes) -> Result<(), RestoreError> {
@@ -128,6 +131,7 @@ impl<T: SerdeStateMachine> StateMachine for T {
     ) -> Result<(), RestoreError> {
         let mut bytes = Vec::new();
         snapshot.read_to_end(&mut bytes)?;
+        dropped.read_by(T::APPLICATION_VERSION);
         let decode = |codec: SelfDescribing| {
             let mut found = dropped.clone();
             codec.decode_noting(&bytes, &mut found).map(|state| (state, found))

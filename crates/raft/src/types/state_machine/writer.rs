@@ -1,6 +1,7 @@
 use std::{fmt, io};
 
 use bytes::Bytes;
+use quorate_core::schema::Author;
 
 /// A point-in-time view of a state machine. It is serialized on another thread while commands are applied.
 ///
@@ -15,7 +16,10 @@ use bytes::Bytes;
 /// # Ok::<(), std::io::Error>(())
 /// ```
 #[doc(alias("streaming snapshot", "FSMSnapshot"))]
-pub struct SnapshotWriter(Source);
+pub struct SnapshotWriter {
+    source: Source,
+    author: Option<Box<Author>>,
+}
 
 type Serialize = Box<dyn FnOnce(&mut dyn io::Write) -> io::Result<()> + Send>;
 
@@ -29,7 +33,7 @@ impl SnapshotWriter {
     ///
     /// Return the output's errors. Any error stops the node.
     pub fn new(write: impl FnOnce(&mut dyn io::Write) -> io::Result<()> + Send + 'static) -> Self {
-        Self(Source::Stream(Box::new(write)))
+        Self { source: Source::Stream(Box::new(write)), author: None }
     }
 
     /// Serializes the view into memory.
@@ -38,7 +42,7 @@ impl SnapshotWriter {
     ///
     /// The function's error.
     pub fn into_bytes(self) -> io::Result<Bytes> {
-        match self.0 {
+        match self.source {
             Source::Bytes(bytes) => Ok(bytes),
             Source::Stream(write) => {
                 let mut bytes = Vec::new();
@@ -47,16 +51,27 @@ impl SnapshotWriter {
         }
     }
 
+    /// The program that encoded a serde state.
+    #[doc(hidden)]
+    pub fn author(&self) -> Option<&Author> {
+        self.author.as_deref()
+    }
+
+    #[cfg(feature = "typed")]
+    pub(crate) fn written_by(self, author: Author) -> Self {
+        Self { author: Some(Box::new(author)), ..self }
+    }
+
     /// The snapshot, if it is already serialized.
     pub(crate) fn serialized(&self) -> Option<&Bytes> {
-        match &self.0 {
+        match &self.source {
             Source::Bytes(bytes) => Some(bytes),
             Source::Stream(_) => None,
         }
     }
 
     pub(crate) fn write_to(self, out: &mut dyn io::Write) -> io::Result<()> {
-        match self.0 {
+        match self.source {
             Source::Bytes(bytes) => out.write_all(&bytes),
             Source::Stream(write) => write(out),
         }
@@ -66,7 +81,7 @@ impl SnapshotWriter {
 /// Wraps a snapshot that is already serialized.
 impl From<Bytes> for SnapshotWriter {
     fn from(bytes: Bytes) -> Self {
-        Self(Source::Bytes(bytes))
+        Self { source: Source::Bytes(bytes), author: None }
     }
 }
 

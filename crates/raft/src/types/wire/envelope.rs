@@ -12,7 +12,7 @@ use super::reader::{Reader, ReaderExt};
 use super::{WireError, put_id, put_message};
 use crate::types::envelope::{
     Comparison, Contents, Control, ControlMessage, Envelope, Header, Hello, LogState, Obstacle, Profile,
-    Pulse, Repair, StopCheck,
+    Pulse, Repair, StopCheck, Unfit,
 };
 use crate::types::identity::Instance;
 use crate::types::membership::{Configuration, Replica, Report};
@@ -183,6 +183,23 @@ fn put_control(out: &mut BytesMut, control: &Control) {
             out.put_u64_le(word);
         }
         Control::StopCheck(number, step) => put_stop_check(out, *number, *step),
+        Control::Vocabulary { boot, is_reply, bytes } => {
+            out.put_u8(40);
+            out.put_u64_le(boot.get());
+            out.put_u8((*is_reply).into());
+            put_bytes(out, bytes);
+        }
+        Control::PartlyForwarded { boot, sequence, first, unfit } => {
+            out.put_u8(41);
+            out.put_u64_le(boot.get());
+            out.put_u64_le(*sequence);
+            put_optional(out, *first);
+            put_list(out, unfit, |out, (position, Unfit { reason, members })| {
+                out.put_u32_le(*position);
+                put_bytes(out, reason.as_bytes());
+                put_list(out, members, |out, node| out.put_u64_le(node.get()));
+            });
+        }
         Control::Drain => out.put_u8(6),
         Control::Drained => out.put_u8(7),
         Control::Wake => out.put_u8(10),
@@ -274,8 +291,24 @@ fn decode_control(reader: &mut Reader) -> Result<Control, WireError> {
         32 => Control::Comparison(Comparison::Agreed(reader.u64()?, (reader.u32()?, reader.u64()?))),
         33 => Control::StopCheck(reader.u64()?, decode_stop_check(reader)?),
         34 => Control::Comparison(Comparison::Unmatched(reader.u64()?)),
+        40 => Control::Vocabulary {
+            boot: BootId::new(reader.u64()?),
+            is_reply: reader.flag("reply flag")?,
+            bytes: reader.counted_bytes()?,
+        },
+        41 => Control::PartlyForwarded {
+            boot: BootId::new(reader.u64()?),
+            sequence: reader.u64()?,
+            first: reader.optional_u64("first index")?,
+            unfit: reader.list(|reader| Ok((reader.u32()?, decode_unfit(reader)?)))?,
+        },
         _ => return Err(WireError::Field("kind")),
     })
+}
+
+fn decode_unfit(reader: &mut Reader) -> Result<Unfit, WireError> {
+    let reason = String::from_utf8(reader.counted_bytes()?.into()).or(Err(WireError::Field("reason")))?;
+    Ok(Unfit { reason, members: reader.list(Reader::node)? })
 }
 
 fn put_stop_check(out: &mut BytesMut, number: u64, step: StopCheck) {

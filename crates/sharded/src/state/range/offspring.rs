@@ -6,12 +6,11 @@ use bytes::Bytes;
 use quorate_core::StoreId;
 use quorate_core::schema::Dropped;
 use quorate_raft::recovery::Founding;
-use quorate_transport::SelfDescribing;
 use serde::{Deserialize, Serialize};
 
-use super::Range;
+use super::{Contents, Range};
 use crate::Shard;
-use crate::types::codec::{cause, decode, encode};
+use crate::types::codec::{decode, encode};
 use crate::types::span::Span;
 
 /// The group of the new range. The parent's log has it, so that all replicas start the same one.
@@ -58,7 +57,11 @@ impl<S: Shard> Range<S> {
             parts.and_then(|(length, rest)| rest.split_at_checked(u32::from_le_bytes(*length) as usize));
         let (header, contents) = parts.ok_or("the first snapshot is truncated")?;
         let Header { keys, epoch, application_version } = decode(header)?;
-        let contents = SelfDescribing::new().decode_noting(contents, dropped).map_err(cause)?;
+        let contents = Contents::decode_authored(contents, dropped)?;
+        if !dropped.is_upgrade {
+            // A replica with a newer program may have frozen the contents.
+            *dropped = std::mem::take(dropped).allowing_additions();
+        }
         Ok(Self { keys: Some(keys), epoch, contents, application_version, ..Self::default() })
     }
 }

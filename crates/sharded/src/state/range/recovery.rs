@@ -4,12 +4,11 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 use quorate_core::schema::Dropped;
-use quorate_transport::SelfDescribing;
 use serde::{Deserialize, Serialize};
 
 use super::{Contents, Page, Range, fingerprint};
 use crate::state::metadata::recovery::Source;
-use crate::types::codec::{cause, decode, encode};
+use crate::types::codec::{decode, encode};
 use crate::types::shard::catch_panic;
 use crate::types::span::Span;
 use crate::{Context, Shard};
@@ -99,7 +98,9 @@ impl<S: Shard> Range<S> {
         let rest =
             Contents { state: state.split(end), sessions: sessions.clone(), time: *time, restore: *restore };
         let last_key = rest.state.sizes().map(|(key, _)| Bytes::copy_from_slice(key.as_ref())).max();
-        if let (Some(last_key), Ok(contents)) = (last_key.filter(|last| last >= end), encode(&rest)) {
+        if let (Some(last_key), Ok(contents)) =
+            (last_key.filter(|last| last >= end), rest.encode_authored(self.application_version))
+        {
             let (digest, application_version) = (fingerprint(&contents), self.application_version);
             self.salvage = Some(Salvage { last_key, contents, digest, application_version });
         }
@@ -155,7 +156,8 @@ impl<S: Shard> Range<S> {
     /// All its contents, if it serves `key`.
     pub(crate) fn part(&self, key: &[u8]) -> Option<Result<Part, String>> {
         let (keys, application_version) = (self.keys_around(key)?.clone(), self.application_version);
-        let contents = catch_panic("serialize", || encode(&self.contents)).and_then(|encoded| encoded);
+        let contents = catch_panic("serialize", || self.contents.encode_authored(application_version))
+            .and_then(|encoded| encoded);
         Some(contents.map(|contents| Part { keys, application_version, contents }))
     }
 }
@@ -184,9 +186,10 @@ impl Part {
         }
         let mut dropped = Dropped { is_upgrade: own < version, ..Dropped::new(S::SCHEMA) };
         let Contents { mut state, time, .. }: Contents<S> =
-            catch_panic("deserialize", || SelfDescribing::new().decode_noting(&self.contents, &mut dropped))?
-                .map_err(cause)?;
-        if may_roll_back && own == version && !dropped.may_be_renamed {
+            catch_panic("deserialize", || Contents::decode_authored(&self.contents, &mut dropped))??;
+        if may_roll_back && own == version && S::SCHEMA.is_exact() {
+            dropped.check()?;
+        } else if may_roll_back && own == version && !dropped.may_be_renamed {
             dropped.allowing_additions().enforce::<S>()?;
         } else if !dropped.is_empty() {
             return Err(dropped.to_string());

@@ -316,3 +316,20 @@ fn encode(envelope: &Envelope) -> Bytes {
 fn decode(bytes: Bytes) -> Envelope {
     decode_envelope(bytes).unwrap()
 }
+
+#[test]
+fn vocabularies_and_unfit_commands_are_frozen() {
+    let boot = BootId::new(1);
+    let unfit = crate::types::envelope::Unfit { reason: "r".to_owned(), members: vec![NodeId::new(5)] };
+    assert_controls(&[
+        (
+            Control::Vocabulary { boot, is_reply: true, bytes: "v".into() },
+            "28 0100000000000000 01 01000000 76",
+        ),
+        (
+            Control::PartlyForwarded { boot, sequence: 2, first: Some(3), unfit: [(4, unfit)].into() },
+            "29 0100000000000000 0200000000000000 01 0300000000000000 \
+             01000000 04000000 01000000 72 01000000 0500000000000000",
+        ),
+    ]);
+}

@@ -1,0 +1,196 @@
+//! Commands that only some members can decode.
+
+use std::marker::PhantomData;
+
+use quorate_raft::state_machine::Schema;
+use quorate_raft::{ApplyContext, Node, Outcome, ProposeError, SerdeStateMachine};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::pass;
+use crate::group::Group;
+
+/// Counts its commands, which are of type `C`.
+#[derive(Serialize, Deserialize)]
+#[serde(bound = "")]
+struct Counter<C, const VERSION: u32 = 0, const IS_EXACT: bool = true> {
+    count: u64,
+    #[serde(skip)]
+    commands: PhantomData<fn(C)>,
+}
+
+impl<C, const VERSION: u32, const IS_EXACT: bool> Default for Counter<C, VERSION, IS_EXACT> {
+    fn default() -> Self {
+        Self { count: 0, commands: PhantomData }
+    }
+}
+
+impl<C: Serialize + DeserializeOwned + Send + 'static, const VERSION: u32, const IS_EXACT: bool>
+    SerdeStateMachine for Counter<C, VERSION, IS_EXACT>
+{
+    type Command = C;
+    type Response = u64;
+    const APPLICATION_VERSION: u32 = VERSION;
+    const SCHEMA: Schema = if IS_EXACT { Schema::exact() } else { Schema::lenient() };
+
+    fn apply(&mut self, _: C, _: &ApplyContext) -> u64 {
+        self.count += 1;
+        self.count
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+enum Old {
+    Deposit { amount: u64 },
+    Label(Vec<Option<OldLabel>>),
+}
+
+#[derive(Serialize, Deserialize)]
+enum OldLabel {
+    Gold,
+}
+
+#[derive(Serialize, Deserialize)]
+enum New {
+    Refund(u64),
+    Deposit {
+        amount: u64,
+        #[serde(default)]
+        urgent: bool,
+    },
+    Label(Vec<Option<NewLabel>>),
+}
+
+#[derive(Serialize, Deserialize)]
+enum NewLabel {
+    Silver,
+    Gold,
+}
+
+const DEPOSIT: New = New::Deposit { amount: 1, urgent: false };
+
+async fn upgrade<T: SerdeStateMachine + Default>(
+    group: &mut Group<impl SerdeStateMachine>,
+    id: u64,
+) -> Node<T> {
+    group.stop(id).await;
+    group.launch(id, T::default(), |_| {}).await.unwrap()
+}
+
+#[track_caller]
+fn assert_incompatible(result: Result<u64, ProposeError>, name: &str, lacking: &[u64]) {
+    let error = result.unwrap_err();
+    let ProposeError::Incompatible { reason, members, .. } = &error else { panic!("{error}") };
+    assert!(reason.contains(name), "{error}");
+    assert_eq!(members.iter().map(|member| member.get()).collect::<Vec<_>>(), lacking);
+    assert_eq!(error.outcome(), Outcome::NotDone);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_variant_is_refused_until_each_member_can_decode_it() {
+    type Next = Counter<New, 0, false>;
+    let mut group = Group::new(|_| {}, |_| Counter::<Old, 0, false>::default()).await;
+    let canary = upgrade::<Next>(&mut group, 3).await;
+    assert_incompatible(canary.propose(New::Refund(1)).await, "`Refund`", &[1, 2]);
+
+    // The other commands of a batch get their own results.
+    let silver = New::Label(vec![None, Some(NewLabel::Gold), Some(NewLabel::Silver)]);
+    let mut results = canary.propose_batch([DEPOSIT, silver, DEPOSIT]).await;
+    assert_incompatible(results.remove(1), "`Silver`", &[1, 2]);
+    assert_eq!(results, [Ok(1), Ok(2)]);
+
+    canary.transfer_leadership(3).await.unwrap();
+    assert_incompatible(canary.propose(New::Refund(1)).await, "`Refund`", &[1, 2]);
+    let second = upgrade::<Next>(&mut group, 2).await;
+    assert_incompatible(second.propose(New::Refund(1)).await, "`Refund`", &[1]);
+    assert_eq!(group[1].propose(Old::Deposit { amount: 1 }).await, Ok(3));
+    let third = upgrade::<Next>(&mut group, 1).await;
+    assert_eq!(third.propose(New::Refund(1)).await, Ok(4));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_is_down_holds_no_command_back() {
+    let mut group = Group::new(|_| {}, |_| Counter::<Old>::default()).await;
+    let (second, third) =
+        (upgrade::<Counter<New>>(&mut group, 2).await, upgrade::<Counter<New>>(&mut group, 3).await);
+    pass(2).await;
+    third.transfer_leadership(3).await.unwrap();
+    group.stop(1).await;
+    pass(5).await;
+    assert_eq!(second.propose(New::Refund(1)).await, Ok(1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tagged_enum_is_checked_and_an_other_variant_accepts_any_name() {
+    #[derive(Serialize, Deserialize)]
+    #[serde(tag = "type")]
+    enum Closed {
+        Deposit { amount: u64 },
+    }
+    #[derive(Serialize, Deserialize)]
+    #[serde(tag = "type")]
+    enum Open {
+        Deposit {
+            amount: u64,
+        },
+        #[serde(other)]
+        Unknown,
+    }
+    #[derive(Serialize, Deserialize)]
+    #[serde(tag = "type")]
+    enum Extended {
+        Deposit { amount: u64, note: Option<String> },
+        Refund,
+    }
+    let mut group = Group::new(|_| {}, |_| Counter::<Closed>::default()).await;
+    let canary = upgrade::<Counter<Extended, 1>>(&mut group, 3).await;
+    assert_incompatible(canary.propose(Extended::Refund).await, "`Refund`", &[1, 2]);
+    assert_eq!(canary.propose(Extended::Deposit { amount: 1, note: None }).await, Ok(1));
+    assert_eq!(group[2].read(|it| it.count).await, Ok(1));
+
+    let mut group = Group::new(|_| {}, |_| Counter::<Open>::default()).await;
+    let canary = upgrade::<Counter<Extended, 1>>(&mut group, 3).await;
+    assert_eq!(canary.propose(Extended::Refund).await, Ok(1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_field_needs_a_higher_version() {
+    let mut group = Group::new(|_| {}, |_| Counter::<Old>::default()).await;
+    let unversioned = upgrade::<Counter<New>>(&mut group, 3).await;
+    assert_incompatible(unversioned.propose(DEPOSIT).await, "`urgent`", &[1, 2]);
+    unversioned.shutdown().await;
+
+    let versioned = group.launch(3, Counter::<New, 1>::default(), |_| {}).await.unwrap();
+    assert_eq!(versioned.propose(DEPOSIT).await, Ok(1));
+    assert_eq!(group[2].read(|it| it.count).await, Ok(1));
+    assert_eq!(group[2].dropped_fields(), ["urgent"]);
+    versioned.shutdown().await;
+
+    group.start(3, Counter::default()).await.unwrap();
+    assert_eq!(group[3].read(|it| it.count).await, Ok(1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_command_without_a_field_that_older_members_need_is_refused() {
+    #[derive(Serialize, Deserialize)]
+    enum Short {
+        Deposit {},
+    }
+    #[derive(Default, Serialize, Deserialize)]
+    struct Removing {
+        count: u64,
+    }
+    impl SerdeStateMachine for Removing {
+        type Command = Short;
+        type Response = u64;
+        const APPLICATION_VERSION: u32 = 1;
+        const SCHEMA: Schema = Schema::exact().removed(&["amount"]);
+
+        fn apply(&mut self, _: Short, _: &ApplyContext) -> u64 {
+            0
+        }
+    }
+    let mut group = Group::new(|_| {}, |_| Counter::<Old>::default()).await;
+    let canary = upgrade::<Removing>(&mut group, 3).await;
+    assert_incompatible(canary.propose(Short::Deposit {}).await, "`amount`", &[1, 2]);
+}
