@@ -5,4 +5,5 @@ pub(crate) mod kv;
 pub(crate) mod lease;
 pub mod lock;
 pub(crate) mod scan;
+pub(crate) mod update;
 pub(crate) mod watch;

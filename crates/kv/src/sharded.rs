@@ -30,12 +30,15 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_core::InvalidConfig;
+use quorate_core::{InvalidConfig, Schema};
 use quorate_sharded::Client;
 #[doc(no_inline)]
 pub use quorate_sharded::Config;
 use quorate_transport::Transport;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
+use crate::client::update::update;
 pub use crate::store::range::Range;
 use crate::types::error::Size;
 use crate::types::message::{Command, Query, Reply, StoreCommand, StoreQuery, accepted, unexpected};
@@ -73,6 +76,17 @@ impl ShardedKv {
     /// Puts a value, and returns the new revision of its range.
     pub async fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<Revision, Error> {
         Ok(self.txn(Txn::new().then(Op::put(key, value))).await?.revision)
+    }
+
+    /// Changes a typed value atomically, as [`Kv::update`](crate::Kv::update) does.
+    pub async fn update<T: Serialize + DeserializeOwned, R>(
+        &self,
+        key: impl AsRef<[u8]>,
+        schema: Schema,
+        change: impl FnMut(&mut Option<T>) -> R,
+    ) -> Result<R, Error> {
+        let key = key.as_ref();
+        update(key, schema, change, || self.get(key), |txn| self.txn(txn)).await
     }
 
     /// Deletes keys of one range, and returns their number.

@@ -196,3 +196,53 @@ async fn without_a_majority_only_stale_reads_work() {
         assert_eq!(kv.with_consistency(Consistency::Sequential).get("a").await.unwrap().unwrap().value, "1");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn concurrent_updates_of_a_typed_value_lose_nothing() {
+    type Counts = std::collections::HashMap<u64, u64>;
+    let exact = quorate_kv::raft::state_machine::Schema::exact();
+    on_both(async |kv| {
+        let updates = (0..20).map(|writer| {
+            let kv = kv.clone();
+            let count = move |counts: &mut Option<Counts>| {
+                *counts.get_or_insert_default().entry(writer % 10).or_default() += 1
+            };
+            tokio::spawn(async move { kv.update("counts", exact, count).await })
+        });
+        for update in Vec::from_iter(updates) {
+            update.await.unwrap().unwrap();
+        }
+        let before = kv.get("counts").await.unwrap();
+        let counts = kv.update("counts", exact, |counts: &mut Option<Counts>| counts.clone()).await.unwrap();
+        assert_eq!(counts, Some((0..10).map(|key| (key, 2)).collect()));
+        assert_eq!(kv.get("counts").await.unwrap(), before, "an unchanged value is not written");
+        kv.update("counts", exact, |counts: &mut Option<Counts>| *counts = None).await.unwrap();
+        assert_eq!(kv.get("counts").await, Ok(None));
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_update_keeps_the_lease_and_erases_no_field_of_a_newer_program() {
+    #[derive(Serialize, Deserialize)]
+    struct Old {
+        logins: u64,
+    }
+    #[derive(Serialize, Deserialize)]
+    struct New {
+        logins: u64,
+        enabled: bool,
+    }
+    let exact = quorate_kv::raft::state_machine::Schema::exact();
+    on_both(async |kv| {
+        let lease = kv.lease(60 * SECOND).await.unwrap();
+        let disabled = quorate_kv::encode(&New { logins: 0, enabled: false }).unwrap();
+        kv.put_with_lease("user", disabled, lease.id()).await.unwrap();
+        let old = kv.update("user", exact, |user: &mut Option<Old>| user.as_mut().unwrap().logins += 1).await;
+        assert!(matches!(old, Err(Error::Codec(text)) if text.contains("`enabled`")));
+        kv.update("user", exact, |user: &mut Option<New>| user.as_mut().unwrap().logins += 1).await.unwrap();
+        let entry = kv.get("user").await.unwrap().unwrap();
+        assert_eq!((entry.decode::<New>().unwrap().logins, entry.lease), (1, Some(lease.id())));
+    })
+    .await;
+}

@@ -128,7 +128,7 @@ impl Kv {
 
     /// Reads and [decodes](Entry::decode) a typed value. Unlike [`get_checked`](Self::get_checked), it cannot refuse to drop a field.
     ///
-    /// Use `get_checked` with a strict schema for a value that is written back.
+    /// To change a value, use [`update`](Self::update).
     pub async fn get_typed<T: DeserializeOwned>(&self, key: impl AsRef<[u8]>) -> Result<Option<T>, Error> {
         self.get(key).await?.map(|entry| entry.decode()).transpose()
     }
@@ -168,6 +168,8 @@ impl Kv {
     ///
     /// Like [`put`](Self::put), it takes the key off any lease. Both values count towards the size of a transaction. To
     /// keep a lease or to replace a large value, use [`txn`](Self::txn) with [`Condition::unchanged`].
+    ///
+    /// It compares bytes, and equal typed values can have different encodings. Change those with [`update`](Self::update).
     #[doc(alias("cas", "compare_and_swap"))]
     pub async fn compare_and_set(
         &self,

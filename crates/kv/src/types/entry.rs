@@ -38,13 +38,13 @@ impl Entry {
     ///
     /// # Errors
     ///
-    /// [`Error::Codec`] if it is not such a value, does not fit the type, or has a field that a strict schema does not let go.
+    /// [`Error::Codec`] if it is not such a value, does not fit the type, or has a field that the schema does not let go.
     pub fn decode_checked<T: Serialize + DeserializeOwned>(&self, schema: Schema) -> Result<T, Error> {
         self.decode_with(|value| SelfDescribing::new().decode_checked(value, schema))
     }
 
     /// Like [`decode_checked`](Self::decode_checked) with a lenient schema, for a type that cannot be encoded. So it does not
-    /// notice the fields that are dropped inside `flatten`, `tag` and `untagged`. Use `decode_checked` with a strict schema for a
+    /// notice the fields that are dropped inside `flatten`, `tag` and `untagged`. Use `decode_checked` with [`Schema::exact`] for a
     /// value that is written back.
     ///
     /// # Errors

@@ -74,6 +74,13 @@ pub enum Error {
     /// The cluster was restored from a backup or replaced, so its revisions have another meaning.
     #[error("the cluster was restored or replaced; scan and watch again")]
     Restored,
+    /// An [update](crate::Kv::update) gave up, because other writers kept changing the key first.
+    #[error("not done: other writers kept changing the key {key:?} first; spread the writes over more keys")]
+    #[non_exhaustive]
+    Conflict {
+        /// The key.
+        key: Bytes,
+    },
     /// A typed value, or a server's answer, cannot be encoded or decoded.
     #[error("{0}")]
     Codec(String),
@@ -105,6 +112,7 @@ impl Error {
     pub fn is_transient(&self) -> bool {
         match self {
             Self::Client(error) => error.is_transient(),
+            Self::Conflict { .. } => true,
             #[cfg(feature = "sharded")]
             Self::Sharded(
                 quorate_sharded::Error::Unavailable(_) | quorate_sharded::Error::Indeterminate(_),

@@ -1,0 +1,126 @@
+//! Reads, changes and writes a typed value, and repeats that if another writer comes first.
+
+use std::time::Duration;
+
+use quorate_core::{Backoff, Jitter, Rng, Schema};
+use quorate_raft::client::Consistency;
+use quorate_transport::SelfDescribing;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::time::{Instant, sleep};
+
+use crate::types::txn::TxnResult;
+use crate::{Condition, Entry, Error, Kv, Op, Txn};
+
+const PAUSE_MIN: Duration = Duration::from_millis(1);
+const PAUSE_MAX: Duration = Duration::from_millis(100);
+/// How long an update keeps trying while other writers come first.
+const CONFLICTS_MAX: Duration = Duration::from_secs(15);
+
+impl Kv {
+    /// Changes a typed value atomically, and returns what `change` returns.
+    ///
+    /// `change` gets the current value, or `None` if the key does not exist. Set it to `None` to delete the key. If another writer
+    /// changes the key meanwhile, `change` runs again on the new value, so it should have no other effect. A value that `change`
+    /// leaves as it was is not written. The key keeps its lease.
+    ///
+    /// ```
+    /// use quorate_kv::raft::state_machine::Schema;
+    /// use quorate_kv::{Error, Kv};
+    ///
+    /// #[derive(Default, serde::Serialize, serde::Deserialize)]
+    /// struct User {
+    ///     logins: u64,
+    /// }
+    ///
+    /// async fn count_login(kv: &Kv) -> Result<u64, Error> {
+    ///     kv.update("users/7", Schema::exact(), |user: &mut Option<User>| {
+    ///         let user = user.get_or_insert_default();
+    ///         user.logins += 1;
+    ///         user.logins
+    ///     })
+    ///     .await
+    /// }
+    /// ```
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the change may still be applied, once.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::Codec`] if the stored value does not fit `T`. Under [`Schema::exact`], that includes a value with a field that `T`
+    ///   lacks, so an older program cannot erase what a newer one has stored.
+    /// - [`Error::Conflict`] if other writers kept coming first for 15 s.
+    /// - Otherwise as for [`txn`](Self::txn). After an unknown outcome, the change may have been applied.
+    #[doc(alias("read-modify-write", "compare_and_swap", "modify"))]
+    pub async fn update<T: Serialize + DeserializeOwned, R>(
+        &self,
+        key: impl AsRef<[u8]>,
+        schema: Schema,
+        change: impl FnMut(&mut Option<T>) -> R,
+    ) -> Result<R, Error> {
+        let kv = self.with_consistency(Consistency::Linearizable);
+        let key = key.as_ref();
+        update(key, schema, change, || kv.get(key), |txn| kv.txn(txn)).await
+    }
+}
+
+/// `get` and `txn` are the calls of a store.
+pub(crate) async fn update<T, R, G, W>(
+    key: &[u8],
+    schema: Schema,
+    mut change: impl FnMut(&mut Option<T>) -> R,
+    get: impl Fn() -> G,
+    txn: impl Fn(Txn) -> W,
+) -> Result<R, Error>
+where
+    T: Serialize + DeserializeOwned,
+    G: Future<Output = Result<Option<Entry>, Error>>,
+    W: Future<Output = Result<TxnResult, Error>>,
+{
+    let started = Instant::now();
+    let mut backoff = None;
+    loop {
+        let entry = get().await?;
+        let (write, result) = prepare(key, entry.as_ref(), schema, &mut change)?;
+        let Some(write) = write else { return Ok(result) };
+        let attempt = txn(write).await?;
+        if attempt.succeeded {
+            return Ok(result);
+        }
+        if started.elapsed() >= CONFLICTS_MAX {
+            return Err(Error::Conflict { key: key.to_vec().into() });
+        }
+        // The writers that have lost one round must pause for different times. Their answers have taken different times.
+        let seed = attempt.revision ^ started.elapsed().as_nanos() as u64;
+        let backoff = backoff
+            .get_or_insert_with(|| Backoff::new(PAUSE_MIN, PAUSE_MAX, Jitter::Full, Rng::from_seed(seed)));
+        sleep(backoff.next_pause()).await;
+    }
+}
+
+/// Runs `change`. Returns the transaction that stores its work, unless it has changed nothing.
+fn prepare<T: Serialize + DeserializeOwned, R>(
+    key: &[u8],
+    entry: Option<&Entry>,
+    schema: Schema,
+    change: impl FnOnce(&mut Option<T>) -> R,
+) -> Result<(Option<Txn>, R), Error> {
+    let decode = || entry.map(|entry| entry.decode_checked::<T>(schema)).transpose();
+    let mut value = decode()?;
+    let result = change(&mut value);
+    if SelfDescribing::new().equal(&value, &decode()?) == Ok(true) {
+        return Ok((None, result));
+    }
+    let condition = match entry {
+        Some(entry) => Condition::unchanged(entry),
+        None => Condition::absent(key),
+    };
+    let write = match (value, entry.and_then(|entry| entry.lease)) {
+        (Some(value), Some(lease)) => Op::put_with_lease(key, crate::encode(&value)?, lease),
+        (Some(value), None) => Op::put(key, crate::encode(&value)?),
+        (None, _) => Op::delete(crate::Keys::one(key)),
+    };
+    Ok((Some(Txn::new().when(condition).then(write)), result))
+}
