@@ -242,7 +242,7 @@ pub enum Event {
         /// The key.
         key: Key,
     },
-    /// The keyspace's [`MergeFn`](quorate_storage::MergeFn) panicked. The key's values remain siblings.
+    /// The keyspace's [`MergeFn`](quorate_storage::MergeFn) panicked, or a value does not fit its type. The key's values remain siblings.
     Unmerged {
         /// The key.
         key: Key,

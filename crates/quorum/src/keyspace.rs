@@ -82,7 +82,16 @@ impl fmt::Display for Manner {
     }
 }
 
-/// Merges all values into one; `None` if the function panics.
+/// What a typed merge function returns for values that it cannot merge. Its address identifies it. A panic would do too, but may
+/// abort the process.
+static UNMERGED: [u8; 8] = *b"unmerged";
+
+#[cfg(feature = "typed")]
+pub(crate) fn unmerged() -> Bytes {
+    Bytes::from_static(&UNMERGED)
+}
+
+/// Merges all values into one; `None` if the function panics or declines.
 pub(crate) fn merge_all<'a>(
     merge: MergeFn,
     first: &Bytes,
@@ -91,7 +100,8 @@ pub(crate) fn merge_all<'a>(
     let mut others = others.into_iter();
     others.try_fold(first.clone(), |merged, other| {
         // The function gets only shared slices, so a panic leaves no partial update.
-        catch_unwind(AssertUnwindSafe(|| merge(&merged, other))).ok()
+        let result = catch_unwind(AssertUnwindSafe(|| merge(&merged, other))).ok()?;
+        (result.as_ptr() != UNMERGED.as_ptr()).then_some(result)
     })
 }
 
@@ -115,7 +125,7 @@ impl Keyspace {
     #[cfg(feature = "consensus")]
     pub const CONSENSUS: Self = Self { manner: Manner::Consensus, merge: None };
 
-    /// A causal keyspace whose siblings are combined by `merge`.
+    /// A causal keyspace whose siblings are combined by `merge`. For serde values, use `merged_as`.
     pub const fn merged(merge: MergeFn) -> Self {
         Self { manner: Manner::Causal, merge: Some(merge) }
     }

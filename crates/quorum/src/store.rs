@@ -48,7 +48,7 @@ pub use self::scan::Page;
 pub use self::session::Session;
 pub use self::start::{Builder, QUORUM_PROTOCOL};
 #[cfg(feature = "typed")]
-pub use self::typed::Typed;
+pub use self::typed::{Merge, Typed};
 use crate::io::{Event, Input};
 use crate::keyspace::{Keyspace, Manner};
 use crate::node::Status;

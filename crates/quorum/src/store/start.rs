@@ -199,8 +199,7 @@ impl Builder {
     /// [`SelfDescribing::decode_checked`](quorate_transport::SelfDescribing::decode_checked) does. Otherwise a keyspace
     /// with a merge function stays in bincode. Deploy that function to all nodes first.
     ///
-    /// A handle's schema does not cover the function. It should decode with a strict schema and panic on an error, so that the
-    /// node keeps the siblings.
+    /// A new keyspace needs no declaration: use [`Keyspace::merged_as`](crate::Keyspace::merged_as), and handles with an exact schema.
     #[cfg(feature = "typed")]
     #[cfg_attr(docsrs, doc(cfg(feature = "typed")))]
     #[must_use]

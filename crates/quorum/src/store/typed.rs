@@ -1,6 +1,7 @@
 //! Keyspace handles for serde values.
 
 mod encoding;
+mod merge;
 mod rewrite;
 
 use std::fmt;
@@ -13,6 +14,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use self::encoding::{CODEC, at_key, decode};
+pub use self::merge::Merge;
 use super::{Causal, Consensus, LastWriter, Page, Register, Siblings, StoreError};
 use crate::Context;
 
@@ -23,11 +25,12 @@ use crate::Context;
 ///
 /// Values are stored as [`SelfDescribing`](quorate_transport::SelfDescribing), so `T` may gain fields with defaults,
 /// reorder fields and gain variants. A value that does not decode from its own encoding is rejected before it is written.
-/// Writing back a value whose stored fields `T` lacks would lose them, so set a strict [`schema`](Self::schema).
+/// Writing back a value whose stored fields `T` lacks would lose them, so set the [`schema`](Self::schema) to [`Schema::exact`].
 ///
 /// # Values in bincode
 ///
-/// Release 0.1.1 stored bincode, which has no field names. It is still read, and it is written in these cases:
+/// Release 0.1.1 stored bincode, which has no field names. A handle whose schema is not exact still reads it, and
+/// writes it in these cases:
 ///
 /// - Not all members [support the new encoding](super::Store::writes_self_describing) yet, or one
 ///   [holds it off](super::Builder::self_describing_values).
@@ -46,7 +49,7 @@ use crate::Context;
 ///     age: u8,
 /// }
 ///
-/// let profiles = store.last_writer(PROFILES)?.typed::<Profile>().schema(quorate_quorum::Schema::strict());
+/// let profiles = store.last_writer(PROFILES)?.typed::<Profile>().schema(quorate_quorum::Schema::exact());
 /// profiles.put("alice", &Profile { age: 30 }).await?;
 /// assert_eq!(profiles.get("alice").await?, Some(Profile { age: 30 }));
 /// # Ok(()) }
@@ -77,7 +80,7 @@ macro_rules! typed {
                 limit: usize,
             ) -> Result<Page<$value>, StoreError> {
                 let Page { entries, next } = self.handle.scan(from, limit).await?;
-                let entries = entries.into_iter().map(|(key, value)| match $decode(value, self.schema) {
+                let entries = entries.into_iter().map(|(key, value)| match $decode(&value, self.schema) {
                     Ok(value) => Ok((key, value)),
                     Err(error) => Err(at_key(&key, error)),
                 });
@@ -88,8 +91,11 @@ macro_rules! typed {
 }
 
 impl<H, T> Typed<H, T> {
-    /// Sets what a read does with stored fields that `T` lacks. A strict schema fails it with [`StoreError::Codec`]. The default
+    /// Sets what a read does with stored fields that `T` lacks. [`Schema::exact`] fails it with [`StoreError::Codec`]. The default
     /// is lenient, and logs a warning.
+    ///
+    /// An exact handle also neither writes nor reads [bincode](Self#values-in-bincode). So the keyspace's merge function, if it has
+    /// one, must read the self-describing encoding, as that of [`Keyspace::merged_as`](crate::Keyspace::merged_as) does.
     #[must_use]
     pub fn schema(self, schema: Schema) -> Self {
         Self { schema, ..self }
@@ -104,7 +110,7 @@ typed!(Consensus, T, decode);
 impl<T: Serialize + DeserializeOwned> Typed<Causal, T> {
     /// Returns the key's values and the context for replacing them.
     pub async fn get(&self, key: impl Into<Bytes>) -> Result<(Vec<T>, Context), StoreError> {
-        decode_siblings(self.handle.get(key).await?, self.schema)
+        decode_siblings(&self.handle.get(key).await?, self.schema)
     }
 
     /// Writes a value that replaces the versions in `context`.
@@ -114,7 +120,7 @@ impl<T: Serialize + DeserializeOwned> Typed<Causal, T> {
         value: &T,
         context: &Context,
     ) -> Result<Context, StoreError> {
-        let writer = self.handle.0.writer().await?;
+        let writer = self.handle.0.writer(self.schema).await?;
         Causal(writer.handle.clone()).put(key, writer.encode(value)?, context).await
     }
 
@@ -127,12 +133,12 @@ impl<T: Serialize + DeserializeOwned> Typed<Causal, T> {
 impl<T: Serialize + DeserializeOwned> Typed<LastWriter, T> {
     /// Returns the key's value, if any.
     pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<T>, StoreError> {
-        self.handle.get(key).await?.map(|value| decode(value, self.schema)).transpose()
+        self.handle.get(key).await?.map(|value| decode(&value, self.schema)).transpose()
     }
 
     /// Writes a value.
     pub async fn put(&self, key: impl Into<Bytes>, value: &T) -> Result<(), StoreError> {
-        let writer = self.handle.0.writer().await?;
+        let writer = self.handle.0.writer(self.schema).await?;
         LastWriter(writer.handle.clone()).put(key, writer.encode(value)?).await
     }
 
@@ -145,12 +151,12 @@ impl<T: Serialize + DeserializeOwned> Typed<LastWriter, T> {
 impl<T: Serialize + DeserializeOwned> Typed<Register, T> {
     /// Returns the register's value, if any.
     pub async fn read(&self, key: impl Into<Bytes>) -> Result<Option<T>, StoreError> {
-        self.handle.read(key).await?.map(|value| decode(value, self.schema)).transpose()
+        self.handle.read(key).await?.map(|value| decode(&value, self.schema)).transpose()
     }
 
     /// Writes a value.
     pub async fn write(&self, key: impl Into<Bytes>, value: &T) -> Result<(), StoreError> {
-        let writer = self.handle.0.writer().await?;
+        let writer = self.handle.0.writer(self.schema).await?;
         Register(writer.handle.clone()).write(key, writer.encode(value)?).await
     }
 
@@ -163,12 +169,12 @@ impl<T: Serialize + DeserializeOwned> Typed<Register, T> {
 impl<T: Serialize + DeserializeOwned> Typed<Consensus, T> {
     /// Returns the register's value, if any.
     pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<T>, StoreError> {
-        self.handle.get(key).await?.map(|value| decode(value, self.schema)).transpose()
+        self.handle.get(key).await?.map(|value| decode(&value, self.schema)).transpose()
     }
 
     /// Sets the value unconditionally.
     pub async fn set(&self, key: impl Into<Bytes>, value: &T) -> Result<(), StoreError> {
-        let writer = self.handle.0.writer().await?;
+        let writer = self.handle.0.writer(self.schema).await?;
         Consensus(writer.handle.clone()).set(key, writer.encode(value)?).await
     }
 
@@ -181,14 +187,14 @@ impl<T: Serialize + DeserializeOwned> Typed<Consensus, T> {
     ///
     /// The stored value is decoded as a `T` and [compared](quorate_transport::SelfDescribing::equal) with `expected`, so
     /// its encoding and the order of a `HashMap` do not matter. If only those differ, the call takes another round. A
-    /// value that is not a `T`, or that a strict [`schema`](Self::schema) refuses, equals nothing.
+    /// value that is not a `T`, or that the [`schema`](Self::schema) refuses, equals nothing.
     pub async fn compare_and_set(
         &self,
         key: impl Into<Bytes>,
         expected: Option<&T>,
         new: Option<&T>,
     ) -> Result<bool, StoreError> {
-        let (key, started, writer) = (key.into(), Instant::now(), self.handle.0.writer().await?);
+        let (key, started, writer) = (key.into(), Instant::now(), self.handle.0.writer(self.schema).await?);
         let encode = |value: Option<&T>| value.map(|value| writer.encode(value)).transpose();
         let (mut stored, new) = (encode(expected)?, encode(new)?);
         // A round that does not apply changes nothing. The timeout bounds their number.
@@ -196,7 +202,7 @@ impl<T: Serialize + DeserializeOwned> Typed<Consensus, T> {
             let handle = Consensus(self.handle.0.remaining(started));
             let changed = handle.compare_and_set(key.clone(), stored, new.clone()).await?;
             let is_expected = |(bytes, expected): (Bytes, &T)| {
-                decode::<T>(bytes, self.schema).is_ok_and(|found| CODEC.equal(&found, expected) == Ok(true))
+                decode::<T>(&bytes, self.schema).is_ok_and(|found| CODEC.equal(&found, expected) == Ok(true))
             };
             if changed.applied || !changed.value.clone().zip(expected).is_some_and(is_expected) {
                 return Ok(changed.applied);
@@ -219,11 +225,9 @@ impl<H: fmt::Debug, T> fmt::Debug for Typed<H, T> {
 }
 
 fn decode_siblings<T: Serialize + DeserializeOwned>(
-    siblings: Siblings,
+    siblings: &Siblings,
     schema: Schema,
 ) -> Result<(Vec<T>, Context), StoreError> {
-    Ok((
-        siblings.values.into_iter().map(|value| decode(value, schema)).collect::<Result<_, _>>()?,
-        siblings.context,
-    ))
+    let values = siblings.values.iter().map(|value| decode(value, schema));
+    Ok((values.collect::<Result<_, _>>()?, siblings.context.clone()))
 }

@@ -220,3 +220,51 @@ async fn a_strict_handle_refuses_to_read_what_it_would_drop() {
     assert!(strict.scan("", 9).await.is_err());
     assert_eq!(names(&store).typed().get("alice").await, Ok(Some(OLD)));
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_exact_handle_stores_names_in_a_keyspace_with_a_merge_function() {
+    let config = founder(1, 1).keyspace(CARTS, Keyspace::merged(|a, b| Bytes::copy_from_slice(a.max(b))));
+    let store = Network::new().start(&disk(1), config).await;
+    let carts = store.causal(CARTS).unwrap();
+    let old = carts.clone().typed().schema(quorate_quorum::Schema::exact());
+    let new = carts.clone().typed::<NewEntry>().schema(quorate_quorum::Schema::exact());
+    old.put("key", &OldEntry::Withdraw, &Context::default()).await.unwrap();
+    assert_eq!(new.get("key").await.unwrap().0, [NewEntry::Withdraw]);
+
+    // Bincode has no names, so it is refused until the type that wrote it has converted it.
+    carts.typed().put("bincode", &OldEntry::Withdraw, &Context::default()).await.unwrap();
+    assert!(
+        matches!(new.get("bincode").await, Err(StoreError::Codec(text)) if text.contains("rewrite_bincode"))
+    );
+    old.rewrite_bincode_while_idle().await.unwrap();
+    assert_eq!(new.get("bincode").await.unwrap().0, [NewEntry::Withdraw]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_typed_merge_keeps_siblings_whose_fields_it_would_lose() {
+    #[derive(PartialEq, Debug, Serialize, Deserialize)]
+    struct Peak {
+        level: u64,
+    }
+    impl quorate_quorum::store::Merge for Peak {
+        fn merge(&mut self, other: Self) {
+            self.level = self.level.max(other.level);
+        }
+    }
+    #[derive(PartialEq, Debug, Serialize, Deserialize)]
+    struct Flagged {
+        level: u64,
+        enabled: bool,
+    }
+    let store =
+        Network::new().start(&disk(1), founder(1, 1).keyspace(CARTS, Keyspace::merged_as::<Peak>())).await;
+    let carts = store.causal(CARTS).unwrap();
+    let peaks = carts.clone().typed().schema(quorate_quorum::Schema::exact());
+    for level in [7, 3] {
+        peaks.put("key", &Peak { level }, &Context::default()).await.unwrap();
+    }
+    assert_eq!(peaks.get("key").await.unwrap().0, [Peak { level: 7 }]);
+    let flagged = carts.clone().typed().schema(quorate_quorum::Schema::exact());
+    flagged.put("key", &Flagged { level: 1, enabled: false }, &Context::default()).await.unwrap();
+    assert_eq!(carts.get("key").await.unwrap().values.len(), 2);
+}

@@ -20,18 +20,20 @@ pub(super) struct Writer {
     /// Its timeout is what remains after the wait for the encoding.
     pub(super) handle: Handle,
     pub(super) is_self_describing: bool,
+    allows_bincode: bool,
 }
 
 impl Handle {
     /// Waits, within the handle's timeout, until the node knows which encoding its peers read.
-    pub(super) async fn writer(&self) -> Result<Writer, StoreError> {
+    pub(super) async fn writer(&self, schema: Schema) -> Result<Writer, StoreError> {
         let shared = &self.store.0;
-        let known = match shared.bincode_keyspaces.contains(&self.keyspace) {
+        let allows_bincode = !schema.is_exact();
+        let known = match allows_bincode && shared.bincode_keyspaces.contains(&self.keyspace) {
             true => Some(false),
             false => *shared.self_describing.borrow(),
         };
         if let Some(is_self_describing) = known {
-            return Ok(Writer { handle: self.clone(), is_self_describing });
+            return Ok(Writer { handle: self.clone(), is_self_describing, allows_bincode });
         }
         let (started, mut watch) = (Instant::now(), shared.self_describing.clone());
         let is_self_describing =
@@ -41,7 +43,7 @@ impl Handle {
                 Err(_) if shared.observer.receiver().borrow().is_full => return Err(Error::TooLate.into()),
                 Err(_) => return Err(Error::Refused(Refusal::Filling).into()),
             };
-        Ok(Writer { handle: self.remaining(started), is_self_describing })
+        Ok(Writer { handle: self.remaining(started), is_self_describing, allows_bincode })
     }
 
     /// This handle, with the part of its timeout that remains.
@@ -55,10 +57,14 @@ impl Writer {
     /// Returns bytes that decode again. A value that only bincode can store stays in bincode.
     pub(super) fn encode<T: Serialize + DeserializeOwned>(&self, value: &T) -> Result<Bytes, StoreError> {
         let bincode = || BINCODE.encode_complete(value).and_then(|bytes| checked::<T>(&BINCODE, bytes));
+        if !self.is_self_describing && !self.allows_bincode {
+            return Err(Error::Invalid { field: "schema", reason: NAMES_NOT_ALLOWED }.into());
+        }
         if !self.is_self_describing {
             return bincode().map_err(failed);
         }
         match CODEC.encode(value).and_then(|bytes| checked::<T>(&CODEC, bytes)) {
+            encoded if !self.allows_bincode => encoded.map_err(failed),
             Ok(bytes) if bytes.len() <= self.handle.store.0.value_bytes_max => Ok(bytes),
             unusable => bincode().or(unusable).map_err(failed),
         }
@@ -69,9 +75,17 @@ fn checked<T: DeserializeOwned>(codec: &impl Codec, bytes: Bytes) -> Result<Byte
     codec.decode::<T>(&bytes).map(|_| bytes)
 }
 
-pub(super) fn decode<T: Serialize + DeserializeOwned>(bytes: Bytes, schema: Schema) -> Result<T, StoreError> {
-    CODEC.decode_checked(&bytes, schema).map_err(failed)
+pub(super) fn decode<T: Serialize + DeserializeOwned>(bytes: &[u8], schema: Schema) -> Result<T, StoreError> {
+    if schema.is_exact() && !SelfDescribing::has_prefix(bytes) {
+        return Err(StoreError::Codec(HAS_NO_NAMES.into()));
+    }
+    CODEC.decode_checked(bytes, schema).map_err(failed)
 }
+
+const NAMES_NOT_ALLOWED: &str = "an exact schema needs the self-describing encoding, which a member does not allow yet; \
+    upgrade and start all members, and check `Builder::self_describing_values`";
+const HAS_NO_NAMES: &str = "the value is not self-describing, so an exact schema cannot check its fields and variants; \
+    convert it with `rewrite_bincode` or `rewrite_bincode_while_idle`, under the type that wrote it";
 
 fn failed(error: CodecError) -> StoreError {
     StoreError::Codec(error.to_string())

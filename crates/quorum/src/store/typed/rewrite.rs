@@ -1,6 +1,7 @@
 //! Finds and rewrites the values that are still in bincode.
 
 use bytes::Bytes;
+use quorate_core::Schema;
 use quorate_transport::{Codec, SelfDescribing};
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -68,7 +69,7 @@ macro_rules! rewrite {
             /// [`StoreError::Codec`] names the first key that cannot be converted, after the other keys are done.
             /// Otherwise as for a scan or a write. The timeout applies to each of them.
             pub async fn $rewrite(&self) -> Result<u64, StoreError> {
-                let writer = self.handle.0.writer().await?;
+                let writer = self.handle.0.writer(self.schema).await?;
                 if !writer.is_self_describing {
                     return Err(Error::Invalid { field: "rewrite", reason: NOT_SWITCHED }.into());
                 }
@@ -162,7 +163,9 @@ impl<T: Serialize + DeserializeOwned> Typed<Causal, T> {
 
 impl<H, T: Serialize + DeserializeOwned> Typed<H, T> {
     fn convert(&self, writer: &Writer, old: &Bytes) -> Result<Bytes, StoreError> {
-        let new = writer.encode(&decode::<T>(old.clone(), self.schema)?)?;
+        // An exact schema refuses bincode, which has no names to check.
+        let schema = if SelfDescribing::has_prefix(old) { self.schema } else { Schema::lenient() };
+        let new = writer.encode(&decode::<T>(old, schema)?)?;
         if SelfDescribing::has_prefix(&new) { Ok(new) } else { Err(StoreError::Codec(ONLY_BINCODE.into())) }
     }
 }
