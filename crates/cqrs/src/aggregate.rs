@@ -49,7 +49,7 @@ pub trait Aggregate: Default + Send + 'static {
 ///
 /// impl Event for Paid {
 ///     const VERSION: u32 = 2;
-///     const SCHEMA: Schema = Schema::strict();
+///     const SCHEMA: Schema = Schema::exact();
 ///
 ///     fn upcast(_version: u32, event: Value) -> Result<Value, BoxError> {
 ///         Ok(json!({ "cents": event["euros"].as_u64().ok_or("`euros` is missing")? * 100 }))
@@ -60,12 +60,15 @@ pub trait Event: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// The schema version of new events. Reading an event with a higher version fails, so upgrade readers first.
     const VERSION: u32 = 1;
 
-    /// What happens to an event that, after any upcast, has fields that this type lacks. A strict schema makes reading it fail,
+    /// What happens to an event that, after any upcast, has fields that this type lacks. [`Schema::exact`] makes reading it fail,
     /// so upgrade readers before writers add a field. The default is lenient, and logs a warning.
     const SCHEMA: Schema = Schema::lenient();
 
     /// Converts an event from `version` to `version + 1`. It is called once for each step up to
     /// [`VERSION`](Self::VERSION). By default, the event is unchanged.
+    ///
+    /// A `Value` shows an integer beyond 64 bits as a float. If you leave it in place, move it or copy it, it arrives unchanged.
+    /// To compute with it, keep the old field in the event's type.
     #[doc(alias("upcaster", "migrate"))]
     fn upcast(version: u32, event: Value) -> Result<Value, BoxError> {
         let _ = version;

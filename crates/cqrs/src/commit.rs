@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use crate::command_index::digest;
+use crate::upcast::upcast;
 use crate::{Aggregate, BoxError, Error, Event};
 
 /// Names the event stream of one aggregate instance.
@@ -315,9 +316,7 @@ impl Commit {
         let event = if stored == E::VERSION {
             decode_json(json.get().as_bytes(), &mut dropped)?
         } else {
-            let old = serde_json::from_str(json.get())?;
-            let current = (stored..E::VERSION).try_fold(old, |event, version| E::upcast(version, event))?;
-            decode_json(&serde_json::to_vec(&current)?, &mut dropped)?
+            decode_json(&upcast::<E>(json.get(), stored)?, &mut dropped)?
         };
         Ok(dropped.enforce::<E>().map(|()| event)?)
     }

@@ -21,6 +21,7 @@ mod repository;
 #[cfg(feature = "sqlite-any")]
 pub mod sqlite;
 pub mod store;
+mod upcast;
 
 pub use aggregate::{Aggregate, Event};
 pub use commit::{Checkpoint, Commit, StreamId};

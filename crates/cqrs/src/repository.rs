@@ -112,7 +112,7 @@ impl<A: Aggregate> Repository<A> {
         A: Serialize + DeserializeOwned,
     {
         let decode = |json: &str| {
-            let mut dropped = Dropped::new(Schema::strict());
+            let mut dropped = Dropped::new(Schema::exact());
             let state = decode_json(json.as_bytes(), &mut dropped)?;
             dropped.enforce::<A>().map(|()| state).map_err(serde_json::Error::custom)
         };

@@ -222,3 +222,40 @@ async fn a_snapshot_with_a_renamed_field_is_ignored() {
     assert!(Repository::<Old>::new(&store).with_snapshots(1, 1).execute("a", ()).await.is_ok());
     assert_eq!(Repository::<New>::new(&store).with_snapshots(1, 1).load("a").await.unwrap().state.amount, 7);
 }
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+struct Wide {
+    text: String,
+    numbers: Vec<u128>,
+    signed: i128,
+    float: f64,
+}
+
+impl Event for Wide {}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+struct Wrapped {
+    inner: Wide,
+}
+
+impl Event for Wrapped {
+    const VERSION: u32 = 2;
+    const SCHEMA: Schema = Schema::exact();
+
+    fn upcast(_: u32, event: Value) -> Result<Value, BoxError> {
+        Ok(json!({ "inner": event }))
+    }
+}
+
+proptest! {
+    #[test]
+    fn an_upcast_leaves_wide_integers_unchanged(number: u128, signed: i128, text: String) {
+        // The neighbours and the float all round to one `f64`.
+        let numbers = vec![number, number ^ 1, number, u128::MAX, 1 << 64, 7];
+        let wide = Wide { text: format!("{text}\\\"{number}"), numbers, signed, float: number as f64 };
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+        let append = async { EventStore::memory().append(&stream("alice"), 0, std::slice::from_ref(&wide)).await };
+        let commit = runtime.block_on(append).unwrap();
+        prop_assert_eq!(commit.events::<Wrapped>().unwrap(), [Wrapped { inner: wide }]);
+    }
+}
