@@ -81,9 +81,16 @@ inputs_changed() {
   return 1
 }
 
+# Sets `cpu_seconds` to the CPU time of this shell's finished children. `times` must not run in a subshell, which has none.
+read_cpu_seconds() {
+  local file=$logs/times.$BASHPID
+  times >"$file"
+  cpu_seconds=$(awk -F '[ms ]' 'NR == 2 { printf "%d", 60 * ($1 + $4) + $2 + $5 }' "$file")
+}
+
 # Runs a step. If it passes and no input has changed, its line of the summary and its tests' output are kept for --resume.
 run_step() {
-  local step=$1 started=$SECONDS record=$QUORATE_CI_CACHE/passed/$inputs/$1 status result
+  local step=$1 started=$SECONDS record=$QUORATE_CI_CACHE/passed/$inputs/$1 status result cpu_seconds cpu_before
   mkdir -p "$logs/steps/$step" "${record%/*}"
   # A step that prepares the machine or the clone always runs.
   if ((resume)) && [[ " packages lock restore " != *" $step "* ]] && [[ -e $record/summary ]] && ! inputs_changed; then
@@ -92,6 +99,8 @@ run_step() {
     return
   fi
   rm -rf "$record"
+  read_cpu_seconds
+  cpu_before=$cpu_seconds
   # Bash ignores `set -e` inside a subshell whose status is tested with `if` or `||`.
   set +e
   (set -e; "step_$step")
@@ -102,7 +111,8 @@ run_step() {
     "$skipped_status") result=skipped ;;
     *) result=FAILED ;;
   esac
-  result="$result: $step ($((SECONDS - started)) s)"
+  read_cpu_seconds
+  result="$result: $step ($((SECONDS - started)) s, $((cpu_seconds - cpu_before)) s of CPU)"
   printf '%s\n' "$result" | tee -a "$logs/summary"
   if ((status == 0)) && ! inputs_changed; then
     cp -rT "$logs/steps/$step" "$record"
