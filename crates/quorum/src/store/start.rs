@@ -199,7 +199,7 @@ impl Builder {
     /// [`SelfDescribing::decode_checked`](quorate_transport::SelfDescribing::decode_checked) does. Otherwise a keyspace
     /// with a merge function stays in bincode. Deploy that function to all nodes first.
     ///
-    /// A new keyspace needs no declaration: use [`Keyspace::merged_as`](crate::Keyspace::merged_as), and handles with an exact schema.
+    /// A new keyspace needs no declaration: use [`Keyspace::merged_as`](crate::Keyspace::merged_as).
     #[cfg(feature = "typed")]
     #[cfg_attr(docsrs, doc(cfg(feature = "typed")))]
     #[must_use]
@@ -353,7 +353,7 @@ impl Builder {
             #[cfg(feature = "typed")]
             bincode_keyspaces: (config.keyspaces.iter())
                 .filter(|(id, keyspace)| {
-                    keyspace.merge.is_some() && !self.self_describing_merges.contains(id)
+                    keyspace.has_untyped_merge() && !self.self_describing_merges.contains(id)
                 })
                 .map(|(id, _)| *id)
                 .collect(),

@@ -34,7 +34,7 @@ use crate::Context;
 ///
 /// - Not all members [support the new encoding](super::Store::writes_self_describing) yet, or one
 ///   [holds it off](super::Builder::self_describing_values).
-/// - The keyspace has a merge function that is not [declared to read it](super::Builder::self_describing_merge).
+/// - The keyspace has a merge function over bytes that is not [declared to read it](super::Builder::self_describing_merge).
 /// - Only bincode fits the value into `Config::value_bytes_max`, or decodes it again.
 ///
 /// Do not change `T` until [`count_bincode`](Self::count_bincode) returns zero. The

@@ -259,7 +259,7 @@ async fn a_typed_merge_keeps_siblings_whose_fields_it_would_lose() {
     let store =
         Network::new().start(&disk(1), founder(1, 1).keyspace(CARTS, Keyspace::merged_as::<Peak>())).await;
     let carts = store.causal(CARTS).unwrap();
-    let peaks = carts.clone().typed().schema(quorate_quorum::Schema::exact());
+    let peaks = carts.clone().typed();
     for level in [7, 3] {
         peaks.put("key", &Peak { level }, &Context::default()).await.unwrap();
     }

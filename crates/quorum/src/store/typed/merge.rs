@@ -1,5 +1,8 @@
 //! A merge function for a keyspace of serde values.
 
+use std::collections::BTreeSet;
+use std::sync::{Mutex, PoisonError};
+
 use bytes::Bytes;
 use quorate_core::Schema;
 use quorate_transport::Codec;
@@ -8,7 +11,7 @@ use serde::de::DeserializeOwned;
 
 use super::encoding::{CODEC, decode};
 use crate::Keyspace;
-use crate::keyspace::unmerged;
+use crate::keyspace::{MergeFn, unmerged};
 
 /// A value that can absorb a concurrent one, like a state-based CRDT. Pass the type to [`Keyspace::merged_as`].
 ///
@@ -40,13 +43,23 @@ pub trait Merge: Serialize + DeserializeOwned {
 impl Keyspace {
     /// A causal keyspace whose siblings are combined by `T`'s [`Merge`].
     ///
-    /// Write to it through a typed handle with [`Schema::exact`]. Other handles write bincode to a keyspace with a merge function,
-    /// and those values stay siblings.
+    /// Each typed handle stores the names of fields and variants in it.
     #[cfg_attr(docsrs, doc(cfg(feature = "typed")))]
-    pub const fn merged_as<T: Merge>() -> Self {
-        Self::merged(merge::<T>)
+    pub fn merged_as<T: Merge>() -> Self {
+        let merge: MergeFn = merge::<T>;
+        TYPED_MERGES.lock().unwrap_or_else(PoisonError::into_inner).insert(merge as usize);
+        Self::merged(merge)
+    }
+
+    /// Whether it has a merge function that may expect bincode.
+    pub(crate) fn has_untyped_merge(&self) -> bool {
+        let typed = TYPED_MERGES.lock().unwrap_or_else(PoisonError::into_inner);
+        self.merge.is_some_and(|merge| !typed.contains(&(merge as usize)))
     }
 }
+
+/// The addresses of the functions that `merged_as` has handed out. `Keyspace` is a released type that cannot gain a field for this.
+static TYPED_MERGES: Mutex<BTreeSet<usize>> = Mutex::new(BTreeSet::new());
 
 fn merge<T: Merge>(first: &[u8], second: &[u8]) -> Bytes {
     let (Ok(mut merged), Ok(other)) = (decode::<T>(first, T::SCHEMA), decode::<T>(second, T::SCHEMA)) else {

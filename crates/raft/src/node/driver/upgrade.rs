@@ -24,7 +24,8 @@ pub(crate) struct Found {
 impl Findings {
     /// Starts with the fields of the backups that earlier processes have kept. A damaged log cannot list them, and must still start.
     pub(super) fn new(snapshots: &Snapshots) -> Self {
-        let dropped_fields = backed_up_fields(snapshots);
+        let kept = snapshots.files().and_then(|files| files.backed_up_fields().ok());
+        let dropped_fields = kept.into_iter().flatten().take(FIELDS_MAX).collect();
         Self(Mutex::new(Found { dropped_fields, ..Found::default() }))
     }
 
@@ -59,9 +60,6 @@ impl Findings {
         snapshots: &Snapshots,
     ) -> Result<Option<EngineInput>, ApplyError> {
         let again = snapshot.duplicate();
-        if applier.state.drops.has_read_data {
-            applier.state.drops.backed_up = backed_up_fields(snapshots);
-        }
         applier.restore(snapshot)?;
         let (Some(dropped), index) = (applier.state.drops.take(), applier.applied().index) else {
             return Ok(None);
@@ -71,11 +69,6 @@ impl Findings {
             snapshots.files().map(|files| files.keep_backup(index, &fields, &as_backup(again)?.to_bytes()));
         Ok(self.dropped(fields, index, backup.transpose()?.flatten()))
     }
-}
-
-fn backed_up_fields(snapshots: &Snapshots) -> BTreeSet<String> {
-    let kept = snapshots.files().and_then(|files| files.backed_up_fields().ok());
-    kept.into_iter().flatten().take(FIELDS_MAX).collect()
 }
 
 fn as_backup(mut snapshot: SnapshotReader) -> Result<Backup, StorageError> {
