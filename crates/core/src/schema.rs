@@ -34,6 +34,8 @@ pub use self::vocabulary::{Misfit, Shape, ShapeKind, Vocabulary};
 /// 4. During a rolling upgrade of a replicated state machine, the older program ignores the fields that a higher
 ///    application version has added, so use those fields only once that version is committed.
 /// 5. A Raft leader refuses a command with a variant that a member lacks.
+///
+/// `#[serde(other)]` declares that an enum may lose unknown variants, so do not use it in a value that you write back.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[doc(alias("schema evolution", "unknown fields", "deny_unknown_fields"))]
 pub struct Schema {

@@ -1,6 +1,6 @@
 //! The facts that a program records beside a stored state, for the program that reads it later.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -9,36 +9,45 @@ use crate::wire::{Error, Reader};
 
 /// The program that wrote a state.
 ///
-/// Its layout is frozen: the version (`u32`), then the two lists of names. Bytes after those are ignored.
+/// Its layout is frozen: the version (`u32`), the two lists of names, and a count (`u64`) for each skipped name. Later bytes are ignored.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Author {
     /// Its application version.
     pub version: u32,
     /// The fields that it declares as removed.
     pub removed: BTreeSet<String>,
-    /// The fields that its types have, but that `skip_serializing_if` left out of this state.
-    pub skipped: BTreeSet<String>,
+    /// How often `skip_serializing_if` left each field out of this state. The author's types have those fields.
+    pub skipped: BTreeMap<String, u64>,
 }
 
 impl Author {
-    pub fn new(version: u32, schema: Schema, skipped: BTreeSet<&str>) -> Self {
+    pub fn new(version: u32, schema: Schema, skipped: BTreeMap<&str, u64>) -> Self {
         Self {
             version,
             removed: schema.removed.iter().copied().map(String::from).collect(),
-            skipped: skipped.into_iter().map(String::from).collect(),
+            skipped: skipped.into_iter().map(|(name, count)| (name.into(), count)).collect(),
         }
     }
 
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut out = Vec::from(self.version.to_le_bytes());
         put_names(&mut out, self.removed.iter());
-        put_names(&mut out, self.skipped.iter());
+        put_names(&mut out, self.skipped.keys());
+        for count in self.skipped.values() {
+            out.extend(count.to_le_bytes());
+        }
         out
     }
 
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Error> {
         let mut reader = Reader::new(bytes);
-        Ok(Self { version: reader.u32()?, removed: reader.list(name)?, skipped: reader.list(name)? })
+        let version = reader.u32()?;
+        let removed = reader.list(name)?;
+        let mut skipped = BTreeMap::new();
+        for name in reader.list::<_, Vec<_>>(name)? {
+            skipped.insert(name, reader.u64()?);
+        }
+        Ok(Self { version, removed, skipped })
     }
 }
 

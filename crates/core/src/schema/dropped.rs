@@ -76,11 +76,10 @@ impl Dropped {
         }
     }
 
-    /// Records that the type has a field that the stored value lacks.
+    /// Records that the type has a field that the author's type lacks.
     #[cold]
     pub fn note_absent(&mut self, field: &str) {
         let is_gone = match &self.author {
-            Some(author) if author.skipped.contains(field) => false,
             // At the same version, only its declaration tells the author's removal from the reader's addition.
             Some(author) => self.is_from_newer || author.removed.contains(field),
             None => self.is_from_newer,

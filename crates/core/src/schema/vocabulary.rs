@@ -29,6 +29,8 @@ pub struct Shape {
     pub names: Vec<String>,
     /// The position of the type of each field, variant or element. A position without a shape stands for any value.
     pub children: Vec<u32>,
+    /// For each name of a struct, a number that identifies its field. A field and its aliases have the same number.
+    pub field_ids: Vec<u32>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -48,6 +50,8 @@ pub enum ShapeKind {
     TaggedEnum = 6,
     /// The child is the content.
     Option = 7,
+    /// The content of a variant without data.
+    Unit = 8,
 }
 
 /// A difference between an encoded command and a [`Vocabulary`].
@@ -55,6 +59,8 @@ pub enum ShapeKind {
 pub enum Misfit {
     /// The command has a variant that the type lacks.
     UnknownVariant(String),
+    /// The command has data in a variant that has none in the type.
+    UnknownContent(String),
     /// The command has a field that the type lacks.
     UnknownField(String),
     /// The type has a field that the command lacks.
@@ -75,10 +81,8 @@ impl Vocabulary {
         for shape in &self.shapes {
             out.push(shape.kind as u8);
             put_names(&mut out, shape.names.iter());
-            out.extend((shape.children.len() as u32).to_le_bytes());
-            for child in &shape.children {
-                out.extend(child.to_le_bytes());
-            }
+            put_numbers(&mut out, &shape.children);
+            put_numbers(&mut out, &shape.field_ids);
         }
         out
     }
@@ -96,6 +100,13 @@ impl Vocabulary {
     }
 }
 
+fn put_numbers(out: &mut Vec<u8>, numbers: &[u32]) {
+    out.extend((numbers.len() as u32).to_le_bytes());
+    for number in numbers {
+        out.extend(number.to_le_bytes());
+    }
+}
+
 fn shape(reader: &mut Reader<&[u8]>) -> Result<Shape, Error> {
     let kind = match reader.u8()? {
         1 => ShapeKind::Sequence,
@@ -105,8 +116,14 @@ fn shape(reader: &mut Reader<&[u8]>) -> Result<Shape, Error> {
         5 => ShapeKind::OpenEnum,
         6 => ShapeKind::TaggedEnum,
         7 => ShapeKind::Option,
+        8 => ShapeKind::Unit,
         // A later release may describe more kinds.
         _ => ShapeKind::Any,
     };
-    Ok(Shape { kind, names: reader.list(name)?, children: reader.list(Reader::u32)? })
+    Ok(Shape {
+        kind,
+        names: reader.list(name)?,
+        children: reader.list(Reader::u32)?,
+        field_ids: reader.list(Reader::u32)?,
+    })
 }

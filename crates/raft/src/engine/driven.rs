@@ -16,7 +16,8 @@ impl Engine {
             state.set_identity(Identity { program: Identity::ANY_PROGRAM, ..state.identity() });
         }
         let recorded = state.identity().program;
-        applier.state.drops.has_read_data = program == Some(recorded) || recorded == Identity::ANY_PROGRAM;
+        applier.state.drops.has_read_data = program == Some(recorded);
+        applier.state.drops.has_joined_empty = recorded == Identity::ANY_PROGRAM;
         let attachment = &mut self.state.attachment;
         attachment.unrecorded_program = program.filter(|program| *program != recorded);
         (attachment.heals, attachment.tries_migrations) = (heals, true);

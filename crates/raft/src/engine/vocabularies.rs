@@ -145,7 +145,7 @@ impl Vocabularies {
 
         let mut unfit: Option<Unfit> = None;
         for (member, described) in members.filter(|(_, described)| described.bytes != proposer.bytes) {
-            if let Some(reason) = misfit(command, &proposer.vocabulary, &described.vocabulary) {
+            if let Some(reason) = misfit(command, &proposer.vocabulary, &described.vocabulary, version) {
                 unfit.get_or_insert(Unfit { reason, members: Vec::new() }).members.push(member);
             }
         }
@@ -190,8 +190,8 @@ fn is_in_contact(state: &State, node: NodeId) -> bool {
     leadership.peer(node).is_some_and(|peer| is_new || peer.is_reachable(state))
 }
 
-/// What keeps a member from decoding a command as its proposer meant it.
-fn misfit(command: &[u8], proposer: &Vocabulary, member: &Vocabulary) -> Option<String> {
+/// What keeps a member from decoding a command as its proposer meant it. `version` is the cluster's.
+fn misfit(command: &[u8], proposer: &Vocabulary, member: &Vocabulary, version: u32) -> Option<String> {
     let found = misfits(command, &member.shapes);
     if found.is_empty() {
         return None;
@@ -199,16 +199,20 @@ fn misfit(command: &[u8], proposer: &Vocabulary, member: &Vocabulary) -> Option<
     // The proposer has decoded the command. So a misfit with its own vocabulary is a skipped field, or hand-written serde code.
     let own = misfits(command, &proposer.shapes);
     let is_needed = |field: &String| member.is_exact && !member.removed.contains(field);
+    let is_newer = proposer.version > member.version;
+    // Only a program of the cluster's own version ignores the fields that a higher version adds.
+    let ignores_additions = is_newer && member.version == version;
+    // Otherwise the member has added the field.
+    let has_removed =
+        |field: &String| is_newer || (proposer.version == member.version && proposer.removed.contains(field));
     found.difference(&own).find_map(|misfit| match misfit {
         Misfit::UnknownVariant(name) => Some(format!("their program lacks the variant `{name}`")),
-        // An older program ignores the fields that a higher version adds.
-        Misfit::UnknownField(name) if is_needed(name) && proposer.version <= member.version => Some(format!(
-            "their program lacks the field `{name}`, and the proposer has no higher application version"
-        )),
-        Misfit::AbsentField(name)
-            if is_needed(name) && proposer.removed.contains(name) && proposer.version >= member.version =>
-        {
-            Some(format!("their program needs the field `{name}`, which the proposer has removed"))
+        Misfit::UnknownContent(name) => Some(format!("their program has no data in the variant `{name}`")),
+        Misfit::UnknownField(name) if is_needed(name) && !ignores_additions => {
+            Some(format!("their program lacks the field `{name}`"))
+        }
+        Misfit::AbsentField(name) if is_needed(name) && has_removed(name) => {
+            Some(format!("their program needs the field `{name}`, which the proposer has removed or renamed"))
         }
         _ => None,
     })

@@ -114,7 +114,7 @@ pub enum ProposeError {
     /// Not committed: some members could not decode the command, for example because their program lacks its variant.
     /// See [changing the state machine](crate::manual::changing_the_state_machine).
     #[error(
-        "not committed: the members {} cannot decode the command, because {reason}; upgrade them first",
+        "not committed: the members {} cannot decode the command, because {reason}; run the same program on all members first",
         members.iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ")
     )]
     #[non_exhaustive]

@@ -409,3 +409,20 @@ async fn a_field_is_removed_in_two_steps_that_can_each_be_rolled_back() {
     assert_refused(deploy::<Used>(&mut group, 3).await, "has removed or renamed `flag`");
     try_out::<Unused>(&mut group).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_strict_follower_on_its_own_disk_still_catches_up_from_an_unversioned_addition() {
+    program!(Added { entries: Map, mode: Mode }, |it| &mut it.entries);
+    let mut group = filled::<Strict>(|config| config.snapshot_keep_entries = 0).await;
+    let canary = deploy::<Added>(&mut group, 3).await.unwrap();
+    pass(2).await;
+    canary.transfer_leadership(3).await.unwrap();
+    group.stop(2).await;
+    pass(120).await;
+    canary.propose_batch((50..100).map(|key| key.to_string())).await;
+    canary.snapshot().await.unwrap();
+    let follower = deploy::<Strict>(&mut group, 2).await.unwrap();
+    pass(20).await;
+    assert_eq!(follower.read(|it| it.entries.len()).await, Ok(100));
+    assert_eq!(follower.dropped_fields(), ["mode"]);
+}

@@ -43,7 +43,14 @@ impl<C: Serialize + DeserializeOwned + Send + 'static, const VERSION: u32, const
 enum Old {
     Deposit { amount: u64 },
     Label(Vec<Option<OldLabel>>),
+    Relabel(UserId, OldLabel),
+    Pay { amount: u64, fee: u64 },
+    Send { amount: u64 },
+    Close,
 }
+
+#[derive(Serialize, Deserialize)]
+struct UserId(u64);
 
 #[derive(Serialize, Deserialize)]
 enum OldLabel {
@@ -59,6 +66,18 @@ enum New {
         urgent: bool,
     },
     Label(Vec<Option<NewLabel>>),
+    Relabel(UserId, NewLabel),
+    Pay {
+        amount: u64,
+    },
+    Send {
+        #[serde(alias = "amount")]
+        cents: u64,
+    },
+    Close {
+        #[serde(default)]
+        force: bool,
+    },
 }
 
 #[derive(Serialize, Deserialize)]
@@ -171,26 +190,26 @@ async fn a_new_field_needs_a_higher_version() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_command_without_a_field_that_older_members_need_is_refused() {
-    #[derive(Serialize, Deserialize)]
-    enum Short {
-        Deposit {},
-    }
-    #[derive(Default, Serialize, Deserialize)]
-    struct Removing {
-        count: u64,
-    }
-    impl SerdeStateMachine for Removing {
-        type Command = Short;
-        type Response = u64;
-        const APPLICATION_VERSION: u32 = 1;
-        const SCHEMA: Schema = Schema::exact().removed(&["amount"]);
-
-        fn apply(&mut self, _: Short, _: &ApplyContext) -> u64 {
-            0
-        }
-    }
+async fn each_change_that_would_stop_an_older_member_is_refused() {
     let mut group = Group::new(|_| {}, |_| Counter::<Old>::default()).await;
-    let canary = upgrade::<Removing>(&mut group, 3).await;
-    assert_incompatible(canary.propose(Short::Deposit {}).await, "`amount`", &[1, 2]);
+    let canary = upgrade::<Counter<New, 1>>(&mut group, 3).await;
+    for (command, name) in [
+        (New::Relabel(UserId(7), NewLabel::Silver), "`Silver`"),
+        (New::Pay { amount: 1 }, "`fee`"),
+        (New::Send { cents: 1 }, "`amount`"),
+        (New::Close { force: true }, "`Close`"),
+    ] {
+        assert_incompatible(canary.propose(command).await, name, &[1, 2]);
+    }
+    assert_eq!(canary.propose(New::Relabel(UserId(7), NewLabel::Gold)).await, Ok(1));
+    assert_eq!(group[2].propose(Old::Send { amount: 1 }).await, Ok(2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_field_waits_while_an_earlier_version_is_uncommitted() {
+    let mut group = Group::new(|_| {}, |_| Counter::<Old>::default()).await;
+    let _second = upgrade::<Counter<Old, 1>>(&mut group, 2).await;
+    let third = upgrade::<Counter<New, 2>>(&mut group, 3).await;
+    pass(2).await;
+    assert_incompatible(third.propose(DEPOSIT).await, "`urgent`", &[2]);
 }

@@ -6,6 +6,7 @@ mod decoder;
 mod digest;
 mod encoder;
 mod error;
+mod filler;
 mod layout;
 mod losses;
 mod token;
@@ -177,7 +178,7 @@ impl SelfDescribing {
     /// The fields and variants that `T` can decode.
     #[doc(hidden)]
     pub fn shapes<T: DeserializeOwned>() -> Vec<Shape> {
-        vocabulary::describe(layout::probe::<T>)
+        vocabulary::describe(|path| layout::probe::<T>(path, layout::Fill::AnyType))
     }
 
     /// The names by which an encoded value differs from the type that has these [`shapes`](Self::shapes).
@@ -260,7 +261,7 @@ impl SelfDescribing {
 fn compare(
     stored: &[u8],
     kept: &[u8],
-    skipped: &BTreeSet<&'static str>,
+    skipped: &encoder::Skipped,
     decodes: &dyn Fn(&[u8]) -> bool,
     dropped: &mut Dropped,
 ) -> error::Result<()> {

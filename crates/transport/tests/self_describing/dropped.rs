@@ -376,11 +376,11 @@ fn an_author_and_a_vocabulary_are_frozen() {
     use quorate_core::schema::{Author, Vocabulary};
 
     let schema = Schema::exact().removed(&["r"]);
-    let author = Author::new(2, schema, ["s"].into());
-    assert_eq!(author.to_bytes(), b"\x02\0\0\0\x01\0\0\0\x01\0\0\0r\x01\0\0\0\x01\0\0\0s");
+    let author = Author::new(2, schema, [("s", 3)].into());
+    assert_eq!(author.to_bytes(), b"\x02\0\0\0\x01\0\0\0\x01\0\0\0r\x01\0\0\0\x01\0\0\0s\x03\0\0\0\0\0\0\0");
     assert_eq!(Author::from_bytes(&author.to_bytes()), Ok(author));
     let vocabulary = Vocabulary::new(2, schema, SelfDescribing::shapes::<Bare>());
-    let shapes = b"\x01\0\0\0\x03\x01\0\0\0\x02\0\0\0id\x01\0\0\0\xFF\xFF\xFF\xFF";
+    let shapes = b"\x01\0\0\0\x03\x01\0\0\0\x02\0\0\0id\x01\0\0\0\xFF\xFF\xFF\xFF\x01\0\0\0\0\0\0\0";
     assert_eq!(vocabulary.to_bytes(), [&b"\x02\0\0\0\x01\x01\0\0\0\x01\0\0\0r"[..], shapes].concat());
     assert_eq!(Vocabulary::from_bytes(&vocabulary.to_bytes()), Ok(vocabulary));
 }
@@ -406,4 +406,55 @@ proptest::proptest! {
             SelfDescribing::misfits(&command, &vocabulary.shapes);
         }
     }
+}
+
+#[test]
+fn an_exact_schema_notices_a_field_that_moves_between_structs_of_one_path() {
+    #[derive(Serialize, Deserialize)]
+    struct With {
+        id: u8,
+        #[serde(default)]
+        extra: u8,
+    }
+    #[derive(Serialize, Deserialize)]
+    #[serde(tag = "type")]
+    enum Tagged<A, B> {
+        Paid(A),
+        Shipped(B),
+    }
+    fn assert_refused<T: Serialize + DeserializeOwned>(value: &impl Serialize) {
+        let error = CODEC.decode_checked::<T>(&encode(value), Schema::exact()).map(drop).unwrap_err();
+        assert!(error.to_string().contains("`extra`"), "{error}");
+    }
+    assert_refused::<Vec<Tagged<Bare, With>>>(&[
+        Tagged::Paid(With { id: 1, extra: 2 }),
+        Tagged::Shipped(Bare { id: 3 }),
+    ]);
+    assert_refused::<(Bare, With)>(&(With { id: 1, extra: 2 }, Bare { id: 3 }));
+}
+
+#[test]
+fn a_rollback_notices_a_rename_although_another_struct_skips_that_name() {
+    #[derive(Serialize, Deserialize)]
+    struct Sparse {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        note: Option<u8>,
+    }
+    #[derive(Serialize, Deserialize)]
+    struct Old {
+        other: Sparse,
+        note: Option<u8>,
+    }
+    #[derive(Serialize)]
+    struct New {
+        other: Sparse,
+        comment: Option<u8>,
+    }
+    let new = New { other: Sparse { note: None }, comment: Some(1) };
+    let (bytes, author) = CODEC.encode_with_author(&new, 1, Schema::exact()).unwrap();
+    let mut dropped = quorate_core::schema::Dropped::new(Schema::exact());
+    dropped.author = Some(Box::new(author));
+    dropped.read_by(0);
+    CODEC.decode_noting::<Old>(&bytes, &mut dropped).unwrap();
+    assert!(dropped.check().unwrap_err().contains("`note`"));
 }

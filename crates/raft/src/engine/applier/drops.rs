@@ -1,16 +1,14 @@
 //! Decides whether the state machine may drop stored fields that its types lack.
 
-use std::collections::BTreeSet;
-
 use quorate_core::schema::Dropped;
 
 #[derive(Default)]
 pub(crate) struct Drops {
-    /// For `Schema::strict`: whether this program has read this node's data before, or the node has joined with none. Data without a
-    /// recorded author is then taken to come from a newer version that is not committed.
+    /// For `Schema::strict`: whether this program has read this node's data before. A field that it lacks is then taken to come from
+    /// a newer program.
     pub(crate) has_read_data: bool,
-    /// The fields that this node has already dropped from a snapshot, and has in a backup.
-    pub(crate) backed_up: BTreeSet<String>,
+    /// For `Schema::strict`: whether the node has joined with no data. The same is then assumed for commands, which name no author.
+    pub(crate) has_joined_empty: bool,
     /// What was dropped since the last report.
     unreported: Dropped,
 }
@@ -18,9 +16,7 @@ pub(crate) struct Drops {
 impl Drops {
     /// Fails with the fields' names if the schema refuses to drop them from a state.
     pub(super) fn admit_snapshot(&mut self, dropped: Dropped) -> Result<(), String> {
-        // A release before 0.1.4 recorded no author. If it has rolled back a newer version, the snapshot still has those fields.
-        let was_rolled_back = dropped.author.is_none() && dropped.fields.is_subset(&self.backed_up);
-        if was_rolled_back && self.has_read_data && !dropped.is_upgrade {
+        if self.has_read_data && !dropped.is_upgrade {
             return self.admit(dropped.allowing_additions());
         }
         self.admit(dropped)
@@ -33,7 +29,7 @@ impl Drops {
             // A mark says only that the author was ahead of the cluster, as this program is.
             dropped.is_from_newer = false;
             dropped.absent.clear();
-        } else if self.has_read_data {
+        } else if self.has_read_data || self.has_joined_empty {
             dropped = dropped.allowing_additions();
         }
         self.admit(dropped)

@@ -5,23 +5,34 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_core::schema::Dropped;
 
 use super::census::{Census, Emptiness};
+use super::encoder::Skipped;
 use super::error::Result;
 
 /// `kept` is a new encoding of what was decoded from `stored`. `skipped` has the fields that `skip_serializing_if` has left out of it.
 #[cold]
-pub(super) fn find(
-    stored: &[u8],
-    kept: &[u8],
-    skipped: &BTreeSet<&'static str>,
-    dropped: &mut Dropped,
-) -> Result<()> {
+pub(super) fn find(stored: &[u8], kept: &[u8], skipped: &Skipped, dropped: &mut Dropped) -> Result<()> {
     let before = Census::of(stored, &BTreeSet::new(), Emptiness::IsData)?;
     let after = Census::of(kept, &BTreeSet::new(), Emptiness::IsData)?;
+
+    // A field occurs in a value whether it is written or skipped. The author's type has it wherever this type does if it occurs as often.
+    let author_skipped = dropped.author.as_ref().map(|author| author.skipped.clone());
+    let occurs_as_often = |name: &str| {
+        let author_skips =
+            author_skipped.as_ref().and_then(|skipped| skipped.get(name)).copied().unwrap_or(0);
+        let own_skips = skipped.get(name).copied().unwrap_or(0);
+        before.occurrences(name).saturating_add(author_skips) >= after.occurrences(name) + own_skips
+    };
+    let is_skipped_by_author = |name: &str| {
+        author_skipped.as_ref().is_some_and(|skipped| skipped.contains_key(name)) && occurs_as_often(name)
+    };
 
     let mut gained = BTreeMap::<u64, Vec<&str>>::new();
     for (&(path, name), tally) in &after.sites {
         // The fields inside an absent field need no report of their own.
-        if before.all_structs(path) > 0 && tally.count > before.counts((path, name)).0 {
+        if before.all_structs(path) > 0
+            && tally.count > before.counts((path, name)).0
+            && !is_skipped_by_author(name)
+        {
             gained.entry(path).or_default().push(name);
         }
     }
@@ -29,7 +40,7 @@ pub(super) fn find(
         // The type has read these fields, and writes them under other names.
         let aliases = before.at(path).filter(|&(&site, tally)| {
             let is_read = !dropped.fields.contains(site.1) && !dropped.is_declared(site.1);
-            is_read && !skipped.contains(site.1) && tally.count > after.counts(site).0
+            is_read && !skipped.contains_key(site.1) && tally.count > after.counts(site).0
         });
         if names.len() > aliases.count() {
             for name in names {
@@ -39,8 +50,8 @@ pub(super) fn find(
     }
 
     // Only a recorded author says which fields it has skipped too.
-    if dropped.author.is_some() {
-        for name in skipped.iter().filter(|name| !before.names.contains_key(**name)) {
+    if author_skipped.is_some() {
+        for name in skipped.keys().filter(|name| !occurs_as_often(name)) {
             dropped.note_absent(name);
         }
     }

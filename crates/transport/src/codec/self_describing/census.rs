@@ -20,6 +20,10 @@ pub(super) struct Census<'a> {
     pub(super) names: BTreeMap<&'a str, u64>,
     /// How many structs of each path have each shape. The variants of a tagged enum share a path.
     shapes: BTreeMap<(u64, u64), u64>,
+    /// The same by path, shape and tag, for an exact schema.
+    tagged_shapes: BTreeMap<(u64, u64, u64), u64>,
+    /// For an exact schema: a hash of the shapes of each path, in their order.
+    pub(super) orders: BTreeMap<u64, u64>,
 }
 
 #[derive(Default)]
@@ -38,7 +42,7 @@ pub(super) struct Sample {
     /// The sum of the [hashes](shape_of) of all names in its struct.
     pub(super) shape: u64,
     /// A hash of its struct's first value, if that is a string. A tagged enum has its variant there.
-    tag: u64,
+    pub(super) tag: u64,
     /// False for a key of a map, and in a struct with `flatten`.
     pub(super) is_field: bool,
     pub(super) name_at: usize,
@@ -84,6 +88,19 @@ impl<'a> Census<'a> {
 
     pub(super) fn structs(&self, path: u64, shape: u64) -> u64 {
         self.shapes.get(&(path, shape)).copied().unwrap_or(0)
+    }
+
+    pub(super) fn tagged_structs(&self, path: u64, shape: u64, tag: u64) -> u64 {
+        self.tagged_shapes.get(&(path, shape, tag)).copied().unwrap_or(0)
+    }
+
+    pub(super) fn shapes_at(&self, path: u64) -> impl Iterator<Item = u64> {
+        self.shapes.range((path, 0)..=(path, u64::MAX)).map(|((_, shape), _)| *shape)
+    }
+
+    /// How often a name has data, wherever it is.
+    pub(super) fn occurrences(&self, name: &str) -> u64 {
+        self.names.get(name).copied().unwrap_or(0)
     }
 
     pub(super) fn all_structs(&self, path: u64) -> u64 {
@@ -159,6 +176,11 @@ impl<'a> Counter<'a, '_> {
             let shape = fields.iter().map(|(name, _)| shape_of(name)).fold(0, u64::wrapping_add);
             let tag = fields.first().map_or(0, |(_, first)| first.tag);
             *self.census.shapes.entry((path, shape)).or_default() += 1;
+            if self.emptiness == Emptiness::IsData {
+                *self.census.tagged_shapes.entry((path, shape, tag)).or_default() += 1;
+                let order = self.census.orders.entry(path).or_default();
+                *order = xxh3_64_with_seed(&shape.to_le_bytes(), *order);
+            }
             for (name, sample) in
                 fields.into_iter().filter(|(name, _)| !self.left_out.contains(&(path, name)))
             {

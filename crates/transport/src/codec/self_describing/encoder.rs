@@ -1,6 +1,6 @@
 //! Turns serde's data model into tokens.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use serde::ser::{self, Serialize, Serializer};
 
@@ -8,6 +8,9 @@ use super::error::{Depth, Error, Result};
 use super::token::{self, Writer};
 use super::{NEWTYPE, collection_name};
 use crate::Scratch;
+
+/// How often `skip_serializing_if` has left out each field.
+pub(super) type Skipped = BTreeMap<&'static str, u64>;
 
 /// A shorter tuple does not repay the header of a run.
 const RUN_TUPLE_MIN: usize = 3;
@@ -22,11 +25,8 @@ pub(super) fn sorted<T: Serialize + ?Sized>(value: &T, depth_max: usize) -> Resu
 }
 
 /// Also returns the fields that `skip_serializing_if` has left out.
-pub(super) fn with_skipped<T: Serialize>(
-    value: &T,
-    depth_max: usize,
-) -> Result<(Scratch, BTreeSet<&'static str>)> {
-    let mut encoder = Encoder { skipped: Some(BTreeSet::new()), ..Encoder::new(depth_max) };
+pub(super) fn with_skipped<T: Serialize>(value: &T, depth_max: usize) -> Result<(Scratch, Skipped)> {
+    let mut encoder = Encoder { skipped: Some(Skipped::new()), ..Encoder::new(depth_max) };
     value.serialize(&mut encoder)?;
     encoder.depth.finish()?;
     Ok((encoder.writer.finish(), encoder.skipped.unwrap_or_default()))
@@ -39,7 +39,7 @@ struct Encoder {
     sorts: bool,
     /// The offset of the value of a [`NEWTYPE`] field that is being written, or zero.
     content_at: usize,
-    skipped: Option<BTreeSet<&'static str>>,
+    skipped: Option<Skipped>,
 }
 
 impl Encoder {
@@ -361,7 +361,9 @@ macro_rules! named {
 
             #[inline]
             fn skip_field(&mut self, name: &'static str) -> Result<()> {
-                self.encoder.skipped.iter_mut().for_each(|skipped| _ = skipped.insert(name));
+                if let Some(skipped) = &mut self.encoder.skipped {
+                    *skipped.entry(name).or_default() += 1;
+                }
                 Ok(())
             }
 

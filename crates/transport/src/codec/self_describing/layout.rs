@@ -1,7 +1,7 @@
 //! A hash of a type's fields, variants and options. Two programs' digests can be compared only if it is equal.
 //!
 //! It is read from the type's `Deserialize`, so it does not depend on a value. Each pass descends to one nested type, notes
-//! what that asks for, and fails. No value of a user's type is ever made up.
+//! what that asks for, and fails. The hash makes up no value of a user's type.
 
 use std::any::type_name;
 use std::cell::Cell;
@@ -20,12 +20,13 @@ use serde::de::{
 
 use super::collection_name;
 use super::error::{Error, Result};
+use super::filler::Filler;
 
 pub(super) fn of<T: DeserializeOwned>(version: u32) -> u64 {
     let mut hash = Fingerprint::default();
     let (mut paths, mut expanded) = (vec![Vec::new()], BTreeSet::new());
     while let Some(path) = paths.pop() {
-        let node = probe::<T>(&path);
+        let node = probe::<T>(&path, Fill::StandardTypes);
         hash.write_u8(node.kind as u8);
         hash.write(&if node.kind == Kind::Hidden { version } else { 0 }.to_le_bytes());
         node.names.iter().for_each(|name| name.hash(&mut hash));
@@ -38,11 +39,20 @@ pub(super) fn of<T: DeserializeOwned>(version: u32) -> u64 {
 }
 
 /// What the type at `path` inside `T` asks its deserializer for. A path has the number of the child to take at each level.
-pub(super) fn probe<T: DeserializeOwned>(path: &[usize]) -> Node {
+pub(super) fn probe<T: DeserializeOwned>(path: &[usize], fill: Fill) -> Node {
     let found = Cell::new(Node::leaf(Kind::Hidden));
+    let field_id = Cell::new(0);
+    let probe = Probe { path, found: &found, field_id: &field_id, fill, newtypes: 0 };
     // A hand-written `Deserialize` may unwrap the failure.
-    drop(catch_unwind(AssertUnwindSafe(|| T::deserialize(Probe { path, found: &found, newtypes: 0 }))));
-    found.get()
+    drop(catch_unwind(AssertUnwindSafe(|| T::deserialize(probe))));
+    Node { field_id: field_id.get(), ..found.get() }
+}
+
+/// For which earlier elements of a tuple a probe makes up a value. The hash is frozen, so it keeps to the standard types.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Fill {
+    StandardTypes,
+    AnyType,
 }
 
 /// Below a hidden type, these children ask whether it is an enum with `#[serde(tag)]`.
@@ -71,15 +81,28 @@ pub(super) struct Node {
     pub(super) visitor: Option<&'static str>,
     /// The answer to [`ASK_FOR_TAG`].
     pub(super) tag: Option<&'static str>,
+    /// Whether it is the content of a variant without data.
+    pub(super) is_unit_variant: bool,
+    /// Identifies the last field on the path within its struct. Aliases have their field's ID.
+    pub(super) field_id: u32,
 }
 
 impl Node {
     fn leaf(kind: Kind) -> Self {
-        Self { kind, names: &[], children: 0, detail: 0, visitor: None, tag: None }
+        Self {
+            kind,
+            names: &[],
+            children: 0,
+            detail: 0,
+            visitor: None,
+            tag: None,
+            is_unit_variant: false,
+            field_id: 0,
+        }
     }
 
     fn new<V>(kind: Kind, names: &'static [&'static str], children: usize) -> Self {
-        Self { kind, names, children, detail: 0, visitor: Some(type_name::<V>()), tag: None }
+        Self { names, children, visitor: Some(type_name::<V>()), ..Self::leaf(kind) }
     }
 }
 
@@ -88,6 +111,8 @@ struct Probe<'a> {
     /// The child to take at each remaining level.
     path: &'a [usize],
     found: &'a Cell<Node>,
+    field_id: &'a Cell<u32>,
+    fill: Fill,
     /// A newtype is no level, and can contain itself.
     newtypes: u8,
 }
@@ -216,22 +241,23 @@ impl<'de> Deserializer<'de> for Probe<'_> {
 impl<'de> SeqAccess<'de> for Child<'_> {
     type Error = Error;
 
-    /// The earlier elements of a tuple need values, so only those of standard types can be passed.
+    /// The earlier elements of a tuple need values.
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
         let Some(rest) = self.number.checked_sub(1) else {
             return self.once().and_then(|probe| seed.deserialize(probe)).map(Some);
         };
         self.number = rest;
-        match type_name::<S::Value>() {
-            "bool" => seed.deserialize(false.into_deserializer()),
-            name if name == type_name::<String>() => seed.deserialize("".into_deserializer()),
-            name if name.starts_with(['u', 'i', 'f']) && !name.contains(':') => {
-                seed.deserialize(0u8.into_deserializer())
-            }
-            _ => self.probe.end(Node::leaf(Kind::Hidden)),
+        if self.probe.fill == Fill::AnyType || is_standard(type_name::<S::Value>()) {
+            seed.deserialize(Filler::default()).map(Some)
+        } else {
+            self.probe.end(Node::leaf(Kind::Hidden))
         }
-        .map(Some)
     }
+}
+
+fn is_standard(name: &str) -> bool {
+    let is_number = name.starts_with(['u', 'i', 'f']) && !name.contains(':');
+    is_number || name == "bool" || name == type_name::<String>()
 }
 
 impl<'de> MapAccess<'de> for Child<'_> {
@@ -240,7 +266,14 @@ impl<'de> MapAccess<'de> for Child<'_> {
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
         let probe = self.once()?;
         match self.node.names.get(self.number) {
-            Some(name) => seed.deserialize(name.into_deserializer()).map(Some),
+            Some(name) => {
+                // A derived `Deserialize` turns the name into a variant of a private enum, which has one for each field.
+                let key = seed.deserialize(IntoDeserializer::<Error>::into_deserializer(*name))?;
+                let mut hash = Fingerprint::default();
+                std::mem::discriminant(&key).hash(&mut hash);
+                probe.field_id.set(hash.finish() as u32);
+                Ok(Some(key))
+            }
             None => seed.deserialize(probe).map(Some),
         }
     }
@@ -275,7 +308,7 @@ impl<'de> VariantAccess<'de> for Probe<'_> {
     type Error = Error;
 
     fn unit_variant(self) -> Result<()> {
-        self.end(Node::leaf(Kind::Scalar))
+        self.end(Node { is_unit_variant: true, ..Node::leaf(Kind::Scalar) })
     }
 
     fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value> {

@@ -9,6 +9,7 @@ use quorate_core::schema::Dropped;
 
 use super::PREFIX;
 use super::census::{Census, Emptiness, Sample, Site, Tally, shape_of};
+use super::encoder::Skipped;
 use super::error::Result;
 use super::token::{END, MAP, SEQUENCE, TRUE, UNIT, Writer};
 
@@ -16,7 +17,7 @@ use super::token::{END, MAP, SEQUENCE, TRUE, UNIT, Writer};
 #[cold]
 pub(super) fn find(
     stored: &[u8],
-    (kept, skipped): (&[u8], &BTreeSet<&'static str>),
+    (kept, skipped): (&[u8], &Skipped),
     decodes: &dyn Fn(&[u8]) -> bool,
     dropped: &mut Dropped,
 ) -> Result<()> {
@@ -25,7 +26,8 @@ pub(super) fn find(
     let before = Census::of(stored, &unread, emptiness)?;
     let after = Census::of(kept, &unread, emptiness)?;
     let ignored = std::mem::take(&mut dropped.fields);
-    let mut comparison = Comparison { stored, before, after, ignored, skipped, decodes };
+    let mut comparison =
+        Comparison { stored, before, after, ignored, skipped, decodes, is_exact: dropped.schema.is_exact() };
     for _ in 0..SUSPECTS_MAX {
         let Some(site) = comparison.next_suspect(&read) else { break };
         if comparison.examine(site, dropped) {
@@ -45,8 +47,9 @@ struct Comparison<'a> {
     after: Census<'a>,
     /// The names that the decoder has seen ignored.
     ignored: BTreeSet<String>,
-    skipped: &'a BTreeSet<&'static str>,
+    skipped: &'a Skipped,
     decodes: &'a dyn Fn(&[u8]) -> bool,
+    is_exact: bool,
 }
 
 impl<'a> Comparison<'a> {
@@ -63,6 +66,7 @@ impl<'a> Comparison<'a> {
         let is_suspect = |(site, tally): &(&Site<'a>, &Tally)| match after.sites.get(site) {
             _ if read.contains(site) => false,
             _ if ignored.contains(site.1) && tally.with_data > 0 => true,
+            Some(_) if self.may_have_moved(**site, tally).next().is_some() => true,
             Some(kept) => {
                 tally.with_data > kept.with_data && (tally.count > kept.count || tally.samples[0].is_field)
             }
@@ -74,10 +78,43 @@ impl<'a> Comparison<'a> {
         suspects.min_by_key(|(site, tally)| (!ignored.contains(site.1), tally.depth)).map(|(site, _)| *site)
     }
 
+    /// The samples of a field that one struct may have lost while another has gained it. The variants of a tagged enum, the elements
+    /// of a tuple and the structs beside `flatten` share a path, so the field's count does not fall then.
+    fn may_have_moved<'t>(
+        &'t self,
+        site @ (path, name): Site<'a>,
+        tally: &'t Tally,
+    ) -> impl Iterator<Item = &'t Sample> {
+        let Self { before, after, .. } = self;
+        let kept = after.sites.get(&site).map_or(&[][..], |kept| &kept.samples);
+        let has_risen_without_it = move |shape: u64| {
+            after.structs(path, shape) > before.structs(path, shape)
+                && kept.iter().all(|sample| sample.shape != shape)
+        };
+        // Two structs may also have swapped their shapes.
+        let is_reordered = self.is_exact && before.orders.get(&path) != after.orders.get(&path);
+        let samples = if self.is_exact { &tally.samples[..] } else { &[] };
+        samples.iter().filter(move |&&Sample { shape, tag, is_field, .. }| {
+            let without = shape.wrapping_sub(shape_of(name));
+            let has_left_variant =
+                after.tagged_structs(path, without, tag) > before.tagged_structs(path, without, tag);
+            let has_fallen = before.structs(path, shape) > after.structs(path, shape);
+            let may_have_swapped =
+                is_reordered && is_field && !has_fallen && before.structs(path, without) > 0;
+            has_left_variant
+                || may_have_swapped
+                || (has_fallen && after.shapes_at(path).any(has_risen_without_it))
+        })
+    }
+
     /// Notes the field if it is lost. Returns whether its content is kept.
     fn examine(&self, site @ (path, name): Site<'a>, dropped: &mut Dropped) -> bool {
         let Self { before, after, .. } = self;
         let (tally, (count, with_data)) = (&before.sites[&site], after.counts(site));
+        if self.may_have_moved(site, tally).any(|sample| self.accepts_any_value(sample)) {
+            dropped.note(name);
+            return false;
+        }
         let has_fallen =
             |sample: &&Sample| before.structs(path, sample.shape) > after.structs(path, sample.shape);
         let changed = Vec::from_iter(tally.samples.iter().filter(has_fallen));
@@ -109,11 +146,11 @@ impl<'a> Comparison<'a> {
         };
         let must_be_written = (is_ambiguous || (dropped.is_upgrade && samples[0].is_field))
             && before.all_structs(path) == after.all_structs(path)
-            && !self.skipped.contains(name);
+            && !self.skipped.contains_key(name);
         let is_lost = ignored.is_some() || (must_be_written && !is_alias());
         if is_lost && dropped.note(name) {
             let sample = ignored.unwrap_or(&samples[0]);
-            let unset = heirs().map(|(site, _)| site.1).chain(self.skipped.iter().copied());
+            let unset = heirs().map(|(site, _)| site.1).chain(self.skipped.keys().copied());
             dropped.may_be_renamed |=
                 unset.take(SUSPECTS_MAX).any(|name| self.fits(sample, name) == Some(true));
         }

@@ -6,7 +6,7 @@ use quorate_core::schema::{Misfit, Shape, ShapeKind};
 
 use super::error::{Depth, Error, Result};
 use super::layout::{ASK_FOR_TAG, ASK_FOR_VARIANTS, Kind, Node};
-use super::token::{END, Reader, Token};
+use super::token::{END, Reader, Token, UNIT};
 use super::{NEWTYPE, PREFIX, SelfDescribing};
 
 /// A child that accepts any value.
@@ -29,7 +29,8 @@ pub(super) fn describe(probe: Probe) -> Vec<Shape> {
     let mut queue = VecDeque::from([Unvisited { path: Vec::new(), parent: None }]);
     while let Some(Unvisited { path, parent }) = queue.pop_front() {
         let node = probe(&path);
-        let identity = node.visitor.map(|visitor| (visitor, node.names));
+        let visitor = if node.is_unit_variant { Some("a unit variant") } else { node.visitor };
+        let identity = visitor.map(|visitor| (visitor, node.names));
         let mut position = identity.and_then(|identity| positions.get(&identity).copied());
         if position.is_none() && shapes.len() < SHAPES_MAX {
             if let Some(shape) = shape_of(probe, &path, node) {
@@ -43,8 +44,18 @@ pub(super) fn describe(probe: Probe) -> Vec<Shape> {
         }
         // The queue keeps a parent's children in order.
         if let Some(parent) = parent {
-            shapes[parent].children.push(position.unwrap_or(ANY));
+            let parent = &mut shapes[parent];
+            parent.children.push(position.unwrap_or(ANY));
+            if parent.kind == ShapeKind::Struct {
+                parent.field_ids.push(node.field_id);
+            }
         }
+    }
+    for shape in &mut shapes {
+        // The IDs depend on the compiler, so each becomes the position of its first name.
+        let ids = std::mem::take(&mut shape.field_ids);
+        shape.field_ids =
+            ids.iter().map(|id| ids.iter().take_while(|other| *other != id).count() as u32).collect();
     }
     shapes
 }
@@ -53,6 +64,7 @@ pub(super) fn describe(probe: Probe) -> Vec<Shape> {
 fn shape_of(probe: Probe, path: &[usize], node: Node) -> Option<Shape> {
     let mut names = node.names.to_vec();
     let kind = match node.kind {
+        Kind::Scalar if node.is_unit_variant => ShapeKind::Unit,
         Kind::Scalar => return None,
         Kind::Option => ShapeKind::Option,
         Kind::Sequence => ShapeKind::Sequence,
@@ -71,7 +83,7 @@ fn shape_of(probe: Probe, path: &[usize], node: Node) -> Option<Shape> {
             ShapeKind::TaggedEnum
         }
     };
-    Some(Shape { kind, names: names.into_iter().map(String::from).collect(), children: Vec::new() })
+    Some(Shape { kind, names: names.into_iter().map(String::from).collect(), ..Shape::default() })
 }
 
 fn below(path: &[usize], child: usize) -> Vec<usize> {
@@ -112,7 +124,12 @@ impl<'a> Walk<'a> {
             Token::Variant => {
                 let name = self.name()?;
                 let content = self.variant(shape, name);
-                self.value(content)?;
+                if !self.reader.skip(UNIT) {
+                    if content.is_some_and(|content| content.kind == ShapeKind::Unit) {
+                        self.misfits.insert(Misfit::UnknownContent(name.into()));
+                    }
+                    self.value(content)?;
+                }
             }
             Token::Sequence => self.sequence(shape)?,
             _ => match shape {
@@ -171,17 +188,21 @@ impl<'a> Walk<'a> {
     }
 
     fn fields(&mut self, shape: &'a Shape) -> Result<()> {
-        let mut absent = BTreeSet::from_iter(shape.names.iter().map(String::as_str));
+        let mut present = BTreeSet::<u32>::new();
         while !self.reader.skip(END) {
             let name = self.name()?;
-            absent.remove(name);
             let number = shape.names.iter().position(|known| known == name);
-            if number.is_none() {
-                self.misfits.insert(Misfit::UnknownField(name.into()));
+            match number {
+                Some(number) => present.extend(shape.field_ids.get(number)),
+                None => _ = self.misfits.insert(Misfit::UnknownField(name.into())),
             }
             self.value(number.and_then(|number| self.child(shape, number)))?;
         }
-        self.misfits.extend(absent.into_iter().map(|name| Misfit::AbsentField(name.into())));
+        for (name, id) in shape.names.iter().zip(&shape.field_ids) {
+            if !present.contains(id) {
+                self.misfits.insert(Misfit::AbsentField(name.clone()));
+            }
+        }
         Ok(())
     }
 
