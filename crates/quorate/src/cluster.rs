@@ -1,6 +1,7 @@
 #![doc = include_str!("../docs/cluster.md")]
 
 mod admission;
+mod agreement;
 mod client;
 mod config;
 mod directory;
@@ -11,6 +12,7 @@ mod http;
 mod leaderless;
 mod node;
 mod registry;
+mod secrets;
 mod services;
 mod settings;
 mod signals;

@@ -1,9 +1,11 @@
 //! The tests of `Cluster`, linked as one binary. A new test file needs a `mod` line here.
 
+mod agreement;
 mod config;
 mod fixture;
 mod procedures;
 mod routes;
 mod services;
+mod settings;
 #[cfg(unix)]
 mod signals;

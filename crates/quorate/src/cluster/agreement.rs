@@ -1,0 +1,1 @@
+//! Compares the facts that the members of a cluster must agree on.

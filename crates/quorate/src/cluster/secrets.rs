@@ -1,0 +1,1 @@
+//! Reads and checks the secrets of a cluster.

@@ -1,0 +1,1 @@
+//! Members compare what they must agree on.
