@@ -32,13 +32,14 @@ pub struct Config {
     /// The directory for all of this node's data. It is created if it is missing. Required.
     pub directory: PathBuf,
     /// A name that resolves to **all** nodes, including those that are down, or their addresses separated by commas. Required.
+    /// If `listen` has port 0, an address with port 0 stands for this node.
     pub seed: String,
     /// The nodes' secret, of at least 32 random characters. During a rotation, it is a list separated by commas. Required,
     /// except with a transport of your own.
     pub secret: String,
     /// The secret of clients, in the same form. They can read and write, but neither administer nor pose as a node. Default none.
     pub client_secret: Option<String>,
-    /// The address to listen on. Default `0.0.0.0:7000`.
+    /// The address to listen on. Port 0 selects a free port at each start. Default `0.0.0.0:7000`.
     pub listen: String,
     /// The address at which peers reach this node. An IP address without a port gets that of `listen`. By default it is `listen`,
     /// or the seed's address for this node if that is `0.0.0.0` or `[::]`.
@@ -129,7 +130,9 @@ impl Config {
             Err(_) => address.clone(),
         };
         let is_unspecified = address.parse::<SocketAddr>().is_ok_and(|it| it.ip().is_unspecified());
-        let is_reachable = port("advertise", &address)? > 0 && !is_unspecified;
+        // The endpoint replaces port 0 with the port that it has bound.
+        let has_port = port("advertise", &address)? > 0 || self.has_any_port();
+        let is_reachable = has_port && !is_unspecified;
         InvalidConfig::require(is_reachable, "advertise", &address, "an address that peers can reach")?;
         let is_ipv4 = |address: &str| address.parse::<SocketAddr>().ok().map(|it| it.is_ipv4());
         let is_heard = !(is_ipv4(&self.listen) == Some(true) && is_ipv4(&address) == Some(false));
@@ -140,6 +143,21 @@ impl Config {
             "an IPv4 address, unless `listen` is one of IPv6 such as [::]:7000",
         )?;
         Ok(Some(address))
+    }
+
+    /// Whether the system selects the port to listen on.
+    fn has_any_port(&self) -> bool {
+        port("listen", &self.listen) == Ok(0)
+    }
+
+    /// Replaces port 0 in the seed with the port of `bound`, the address on which the endpoint listens.
+    pub(super) fn set_bound_port(&mut self, bound: &str) {
+        let Ok(bound) = port("listen", bound) else { return };
+        let complete = |address: &String| match address.strip_suffix(":0") {
+            Some(host) => format!("{host}:{bound}"),
+            None => address.clone(),
+        };
+        self.seed = Vec::from_iter(Seed::new(&self.seed, 1).addresses.iter().map(complete)).join(",");
     }
 
     /// The config of a Raft group, with all safe forms on.
@@ -191,8 +209,11 @@ impl Config {
 impl Checkable for Config {
     fn check(&self) -> Result<(), InvalidConfig> {
         self.check_common()?;
-        check_seed(&self.seed)?;
-        port("listen", &self.listen)?;
+        let mut bound = self.clone();
+        if port("listen", &self.listen)? == 0 {
+            bound.set_bound_port("any:1");
+        }
+        check_seed(&bound.seed)?;
         self.advertised()?;
         self.secrets().map(drop)
     }
@@ -228,7 +249,7 @@ pub(super) fn check_seed(seed: &str) -> Result<(), InvalidConfig> {
     })
 }
 
-fn port(field: &'static str, address: &str) -> Result<u16, InvalidConfig> {
+pub(super) fn port(field: &'static str, address: &str) -> Result<u16, InvalidConfig> {
     let is_host = |host: &str| {
         let is_name = host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
         !host.is_empty() && (is_name || (host.starts_with('[') && host.ends_with(']')))

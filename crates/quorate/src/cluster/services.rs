@@ -153,7 +153,7 @@ impl Cluster {
         deleted.map_err(|error| Error::start(format!("the deletion of the service `{name}`"), error))
     }
 
-    async fn admit_group<'a>(
+    pub(super) async fn admit_group<'a>(
         &'a self,
         name: &'a str,
         kind: &'static str,
@@ -168,11 +168,11 @@ impl Cluster {
     }
 }
 
-fn has_data(node: &Node<impl StateMachine>) -> bool {
+pub(super) fn has_data(node: &Node<impl StateMachine>) -> bool {
     node.status().durable > 0
 }
 
-fn require_strict(schema: Schema) -> Result<(), InvalidConfig> {
+pub(super) fn require_strict(schema: Schema) -> Result<(), InvalidConfig> {
     let allowed = "`Schema::strict()`, so that an upgrade cannot drop stored fields";
     InvalidConfig::require(schema.is_strict(), "SCHEMA", format_args!("lenient"), allowed)
 }
