@@ -52,8 +52,7 @@ impl<T: Payload> Consumer<T> {
     /// rolling upgrades.** By default such a message becomes a dead letter at once.
     ///
     /// The message is delivered again after `delay`, which uses an attempt. So choose a delay that lets the group's
-    /// [`deliveries_max`](crate::GroupConfig::deliveries_max) outlast a deployment. Meanwhile its key waits in an ordered group,
-    /// and it counts towards [`pending_max`](crate::GroupConfig::pending_max): that many stop the group for up to `delay`.
+    /// [`deliveries_max`](crate::GroupConfig::deliveries_max) outlast a deployment. Meanwhile its key waits in an ordered group.
     pub fn retry_undecodable(mut self, delay: Duration) -> Self {
         self.group.undecodable_delay = Some(delay);
         self

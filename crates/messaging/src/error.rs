@@ -133,6 +133,23 @@ impl Error {
 
 quorate_core::impl_has_outcome!(Error);
 
+/// The messages of an error and of its sources, joined by colons.
+pub(crate) fn with_sources(error: &(dyn std::error::Error + 'static)) -> String {
+    /// Ends a chain that leads back to itself.
+    const SOURCES_MAX: usize = 32;
+
+    let mut text = error.to_string();
+    for source in std::iter::successors(error.source(), |error| error.source()).take(SOURCES_MAX) {
+        let message = source.to_string();
+        // Many errors repeat their source in their own message.
+        if !text.contains(&message) {
+            text.push_str(": ");
+            text.push_str(&message);
+        }
+    }
+    text
+}
+
 /// Fails with [`Error::Invalid`] unless `holds`.
 pub(crate) fn ensure(holds: bool, field: &'static str, reason: impl FnOnce() -> String) -> Result<()> {
     if holds { Ok(()) } else { Err(Error::Invalid { field, reason: reason() }) }

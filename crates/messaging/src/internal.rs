@@ -8,7 +8,7 @@ use tracing::Instrument;
 use crate::error::Result;
 pub use crate::json::{decode_json, encode_json};
 use crate::stored::{StoredGroup, StoredTopic};
-pub use crate::worker::current::{current_receipt, note_acknowledgement};
+pub use crate::worker::current::{current_receipt, handler_time_left, note_acknowledgement};
 use crate::{DeadLetter, Error, GroupConfig, TopicConfig, error, subject};
 
 pub fn check_name(field: &'static str, name: &str) -> Result<()> {

@@ -96,11 +96,12 @@ pub struct GroupConfig {
     pub backoff_min: Duration,
     /// The longest delay after a failure: up to 10 years. Default: 1 minute.
     pub backoff_max: Duration,
-    /// The most messages that are leased or waiting for a retry: 1 to 1 million. At the limit, the group reads no
-    /// further. Each takes about 150 bytes of memory plus its key. Default: 10,000.
+    /// The most messages that are leased at once: 1 to 1 million. At the limit, the group delivers no others.
+    /// Messages that are delayed or wait for a retry do not count. On JetStream, the group can exceed the limit
+    /// once it has had such messages. Default: 10,000.
     pub pending_max: u32,
-    /// The capacity of the dead-letter queue: at least 1. While it is full, failed messages stay in the group.
-    /// Default: 100,000.
+    /// The capacity of the dead-letter queue: at least 1. While it is full, failed messages stay in the group,
+    /// and the embedded broker delivers no new ones once `pending_max` are unfinished. Default: 100,000.
     pub dead_letters_max: u32,
 }
 

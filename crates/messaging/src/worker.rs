@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::broker::{Availability, Session, Settlement};
 use crate::consumer::Held;
-use crate::error::{BoxError, Error, Result};
+use crate::error::{BoxError, Error, Result, with_sources};
 use crate::handle::{RunningWorker, WorkerEvent, WorkerStatus};
 use crate::settings::{OutOfRange, in_range};
 use crate::{Group, Message, Payload, Schema, telemetry};
@@ -39,7 +39,7 @@ use crate::{Group, Message, Payload, Schema, telemetry};
 ///
 /// let shutdown = tokio::time::sleep(std::time::Duration::from_secs(1));
 /// ports.worker().concurrency(4).run(shutdown, |message| async move {
-///     let port: u16 = message.body.parse().map_err(Failure::permanent)?;
+///     let port: u16 = message.body.parse().map_err(Failure::permanent_from)?;
 ///     println!("checking port {port}");
 ///     Ok(())
 /// }).await?;
@@ -181,16 +181,31 @@ impl<T: Payload> Checkable for Worker<T> {
 }
 
 /// Why a handler failed. `?` converts any error to a failure that is retried with the group's backoff.
+///
+/// The reason of a failure from an error includes the error's sources, as in "error sending request: connection
+/// refused". A dead letter keeps the first 512 bytes.
 #[derive(Debug)]
 pub struct Failure(Settlement);
 
 impl Failure {
-    /// A failure that a retry cannot fix. The message goes to the dead-letter queue.
+    /// A failure that a retry cannot fix. The message goes to the dead-letter queue. For an error, use
+    /// [`permanent_from`](Self::permanent_from), which keeps its sources.
     pub fn permanent(reason: impl Display) -> Self {
         Self(Settlement::DeadLetter(reason.to_string()))
     }
 
-    /// A failure that is retried after `delay`, unless the delivery limit is reached.
+    /// Like [`permanent`](Self::permanent), with an error and its sources as the reason.
+    pub fn permanent_from(error: impl Into<BoxError>) -> Self {
+        Self::permanent(with_sources(&*error.into()))
+    }
+
+    /// Like [`retry_after`](Self::retry_after), with an error and its sources as the reason.
+    pub fn retry_after_from(delay: Duration, error: impl Into<BoxError>) -> Self {
+        Self::retry_after(delay, with_sources(&*error.into()))
+    }
+
+    /// A failure that is retried after `delay`, unless the delivery limit is reached. For an error, use
+    /// [`retry_after_from`](Self::retry_after_from), which keeps its sources.
     pub fn retry_after(delay: Duration, reason: impl Display) -> Self {
         Self(Settlement::Nack { delay: Some(delay), reason: reason.to_string() })
     }
@@ -198,7 +213,7 @@ impl Failure {
 
 impl<E: Into<BoxError>> From<E> for Failure {
     fn from(error: E) -> Self {
-        Self(Settlement::Nack { delay: None, reason: error.into().to_string() })
+        Self(Settlement::Nack { delay: None, reason: with_sources(&*error.into()) })
     }
 }
 
@@ -257,7 +272,7 @@ where
         let (topic, sequence) = (group.topic.name(), held.lease.message.sequence);
         let handling = async |held| (self.handle(held).await, current::is_acknowledging());
         let (settlement, has_acknowledged) =
-            current::Current::of(&held.lease).scope(handling(&mut held)).await;
+            current::Current::of(&held.lease, self.worker.handler_timeout).scope(handling(&mut held)).await;
         let result = match &settlement {
             Settlement::Ack => "ok",
             Settlement::Nack { reason, .. } | Settlement::DeadLetter(reason) => {

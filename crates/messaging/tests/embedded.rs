@@ -68,6 +68,40 @@ async fn pending_limit_pauses_the_group() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_due_retry_waits_for_a_place_under_the_pending_limit() {
+    let queue = jobs(&Embedded::memory(), with(|config: &mut GroupConfig| config.pending_max = 1)).await;
+    queue.send(1).await.unwrap();
+    queue.send(2).await.unwrap();
+    let mut consumer = queue.consumer();
+    ready(&mut consumer).await.unwrap().nack_after(SECOND).await.unwrap();
+    let second = ready(&mut consumer).await.unwrap();
+    tokio::time::sleep(2 * SECOND).await;
+    assert!(ready(&mut consumer).await.is_none());
+    second.ack().await.unwrap();
+    assert_eq!(ready(&mut consumer).await.unwrap().body, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_dead_letter_queue_pauses_the_group_at_the_pending_limit() {
+    let config = with(|config: &mut GroupConfig| {
+        config.pending_max = 1;
+        config.deliveries_max = 1;
+        config.dead_letters_max = 1;
+    });
+    let queue = jobs::<u32>(&Embedded::memory(), config).await;
+    let mut consumer = queue.consumer();
+    for body in 0..2 {
+        queue.send(body).await.unwrap();
+        ready(&mut consumer).await.unwrap().nack().await.unwrap();
+    }
+    queue.send(2).await.unwrap();
+    assert!(ready(&mut consumer).await.is_none());
+    let letters = queue.group().dead_letters(0, 1).await.unwrap();
+    queue.group().discard(letters[0].id).await.unwrap();
+    assert_eq!(consumer.receive().await.unwrap().body, 2);
+}
+
+#[tokio::test(start_paused = true)]
 async fn dropping_a_leased_message_is_counted_and_unblocks_its_key() {
     let storage =
         with(|config: &mut TopicConfig| (config.messages_max, config.overflow) = (2, Overflow::DropOldest));

@@ -1,7 +1,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
-use quorate_messaging::{Embedded, Error, Failure, GroupConfig, Queue};
+use quorate_messaging::{BoxError, Embedded, Error, Failure, GroupConfig, Queue};
 use tokio::time::{Instant, sleep};
 
 use crate::{SECOND, jobs, ready, with};
@@ -80,6 +80,32 @@ async fn each_kind_of_failure_reaches_the_dead_letter_queue_with_its_reason() {
         (5, 2, "the handler exceeded `handler_timeout`"),
     ];
     assert_eq!(found, expected);
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+struct Caused {
+    message: &'static str,
+    source: BoxError,
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dead_letter_names_each_source_of_its_error_once() {
+    let queue = filled(3, with(|config: &mut GroupConfig| config.deliveries_max = 1)).await;
+    let run = queue.worker().run(sleep(SECOND), |message| async move {
+        let system = Caused { message: "connection refused", source: "os error 111".into() };
+        let connect = Caused { message: "cannot connect: connection refused", source: system.into() };
+        let error = Caused { message: "error sending request", source: connect.into() };
+        match message.body {
+            0 => Err(error.into()),
+            1 => Err(Failure::permanent_from(error)),
+            _ => Err(Failure::retry_after_from(SECOND, error)),
+        }
+    });
+    run.await.unwrap();
+    let letters = queue.group().dead_letters(0, 10).await.unwrap();
+    let reasons = Vec::from_iter(letters.into_iter().map(|letter| letter.reason));
+    assert_eq!(reasons, ["error sending request: cannot connect: connection refused: os error 111"; 3]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -7,7 +7,7 @@
 //!
 //! # #[tokio::main(flavor = "current_thread", start_paused = true)]
 //! # async fn main() -> Result<(), quorate_messaging::Error> {
-//! let failures = Suite::prepare_revision(Arc::new(Embedded::memory()), 3).await?.run().await;
+//! let failures = Suite::prepare_revision(Arc::new(Embedded::memory()), 4).await?.run().await;
 //! assert!(failures.is_empty(), "{failures:#?}");
 //! # Ok(())
 //! # }
@@ -16,6 +16,7 @@
 mod queues;
 mod revision2;
 mod revision3;
+mod revision4;
 mod topics;
 
 use std::sync::Arc;
@@ -47,11 +48,12 @@ impl Suite {
     ///
     /// A revision gains no checks in later releases. Revision 2 adds those of the optional methods, of restarts, and of
     /// messages that stay unacknowledged for long. Revision 3 adds that a delayed message does not fill a topic.
+    /// Revision 4 adds that messages which wait for a retry do not count towards `pending_max`.
     ///
     /// # Errors
-    /// [`Error::Invalid`] unless `revision` is 1 to 3, or those of [`Broker::create_topic`].
+    /// [`Error::Invalid`] unless `revision` is 1 to 4, or those of [`Broker::create_topic`].
     pub async fn prepare_revision(broker: Arc<dyn Broker>, revision: u32) -> Result<Self> {
-        within("revision", revision, 1..=3)?;
+        within("revision", revision, 1..=4)?;
         for check in checks(revision) {
             broker.create_topic(check.name, &check.config).await?;
         }
@@ -98,7 +100,10 @@ macro_rules! check {
 use check;
 
 fn checks(revision: u32) -> impl Iterator<Item = Check> {
-    let added = [revision2::checks(), revision3::checks()].into_iter().take(revision as usize - 1).flatten();
+    let added = [revision2::checks(), revision3::checks(), revision4::checks()]
+        .into_iter()
+        .take(revision as usize - 1)
+        .flatten();
     queues::checks().into_iter().chain(topics::checks()).chain(added)
 }
 

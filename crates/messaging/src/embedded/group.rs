@@ -315,11 +315,16 @@ impl GroupState {
         messages: &Messages,
         now: u64,
     ) -> Result<Option<(u64, u32, Bytes)>> {
+        let pending_max = self.config.pending_max as usize;
+        if self.pending.leased() >= pending_max {
+            return Ok(None);
+        }
         for _ in 0..READS_MAX {
             if let Some((sequence, attempts)) = self.pending.next_ready() {
                 return Ok(Some((sequence, attempts, messages.read(store, sequence)?)));
             }
-            if self.pending.slots().len() >= self.config.pending_max as usize {
+            // Each message that is parked for lack of a place among the dead letters costs a write each second.
+            if self.are_dead_letters_full() && self.pending.slots().len() >= pending_max {
                 return Ok(None);
             }
             if self.pending.wake_delayed(now) {
@@ -367,7 +372,7 @@ impl GroupState {
     }
 
     fn dead_letter(&mut self, store: &dyn Store, sequence: u64, attempts: u32, reason: &str) -> bool {
-        if self.dead.len() >= self.config.dead_letters_max.into() {
+        if self.are_dead_letters_full() {
             return false;
         }
         let size = self.pending.remove(sequence).map_or(0, |item| item.size);
@@ -377,6 +382,10 @@ impl GroupState {
             Deferred { sequence, size, attempts, reason: DeadLetter::shorten(reason).to_owned() },
         );
         true
+    }
+
+    fn are_dead_letters_full(&self) -> bool {
+        self.dead.len() >= self.config.dead_letters_max.into()
     }
 
     fn selects(&self, entry: &Entry) -> bool {

@@ -5,10 +5,12 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 /// A message has a slot, and is then in `ready` or `timers`. Or it waits, in `keys` or `delayed`, which takes less
-/// memory and does not count towards `pending_max`.
+/// memory.
 #[derive(Default)]
 pub(super) struct Pending {
     slots: BTreeMap<u64, Slot>,
+    /// The number of slots that have a lease.
+    leased: usize,
     ready: BTreeSet<u64>,
     /// When leases and retry delays end, with their sequence numbers.
     timers: BTreeSet<(u64, u64)>,
@@ -49,6 +51,10 @@ pub(super) struct Grant {
 impl Pending {
     pub(super) fn slots(&self) -> &BTreeMap<u64, Slot> {
         &self.slots
+    }
+
+    pub(super) fn leased(&self) -> usize {
+        self.leased
     }
 
     pub(super) fn len(&self) -> usize {
@@ -96,6 +102,7 @@ impl Pending {
     /// Removes a message that has a slot, which unblocks the next one with its key.
     pub(super) fn remove(&mut self, sequence: u64) -> Option<Item> {
         let slot = self.slots.remove(&sequence)?;
+        self.leased -= usize::from(slot.lease.is_some());
         self.changed.insert(sequence);
         self.timers.remove(&(slot.due, sequence));
         self.ready.remove(&sequence);
@@ -139,6 +146,8 @@ impl Pending {
         if lease.is_none() || lease != slot.lease {
             self.changed.insert(sequence);
         }
+        self.leased -= usize::from(slot.lease.is_some());
+        self.leased += usize::from(lease.is_some());
         (slot.attempts, slot.lease, slot.due) = (attempts, lease, due);
     }
 
@@ -147,6 +156,7 @@ impl Pending {
         self.timers.first().filter(|(due, _)| *due <= now)?;
         let (_, sequence) = self.timers.pop_first()?;
         let slot = self.slots.get_mut(&sequence)?;
+        self.leased -= usize::from(slot.lease.is_some());
         slot.lease = None;
         self.ready.insert(sequence);
         Some((sequence, slot.attempts))
@@ -171,7 +181,7 @@ impl Pending {
         self.slots.values().map(|slot| &slot.item).chain(self.delayed.first()).map(|item| item.since).min()
     }
 
-    /// A delayed message that is already due waits for a fetch or a free slot, not for a timer.
+    /// A delayed message that is already due waits for a fetch or the end of a lease, not for a timer.
     pub(super) fn next_timer(&self, now: u64) -> Option<u64> {
         let delayed = self.delayed.first().map(|item| item.since).filter(|due| *due > now);
         self.timers.first().map(|(due, _)| *due).into_iter().chain(delayed).min()

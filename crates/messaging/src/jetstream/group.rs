@@ -32,6 +32,13 @@ pub(super) struct RemoteGroup {
 /// A group's settings, and when they were read.
 pub(super) type Cached = Mutex<(Arc<Settings>, Instant)>;
 
+/// How the number of messages that are delayed or wait for a retry has just changed.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Waiting {
+    More,
+    Fewer,
+}
+
 /// The count of messages that a group has lost to retention.
 #[derive(Default, Serialize, Deserialize)]
 struct Dropped {
@@ -133,13 +140,14 @@ impl RemoteGroup {
         try_join_all((0..self.lanes).map(|lane| self.lane(lane).info())).await
     }
 
-    /// Keeps delayed messages from using up the places of `pending_max`, since the server counts them as in flight.
-    pub(super) async fn fit_limit_to_delayed(&self) -> Result<()> {
+    /// Keeps messages that are delayed or wait for a retry from using up the places of `pending_max`, since the server
+    /// counts them as in flight.
+    pub(super) async fn fit_limit(&self, waiting: Waiting) -> Result<()> {
         let lane = self.lane(self.lanes - 1);
         let info = lane.info().await?;
         let (settings, pending) = (Settings::of(&info, &self.name)?, info.num_ack_pending);
         let is_tight = pending > settings.delayed_places + u64::from(settings.config.pending_max) / 2;
-        if is_tight || settings.delayed_places > 4 * pending {
+        if (is_tight && waiting == Waiting::More) || settings.delayed_places > 4 * pending {
             lane.store(&Settings { delayed_places: 2 * pending, ..settings }, "update").await?;
         }
         Ok(())

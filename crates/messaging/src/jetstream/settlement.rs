@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::dead_letters::DeadLetters;
 use super::format::Receipt;
-use super::group::RemoteGroup;
+use super::group::{RemoteGroup, Waiting};
 use super::{refused, wall_clock};
 use crate::DeadLetter;
 use crate::broker::{Lease, Settlement};
@@ -39,7 +39,7 @@ pub(super) async fn screen(
     } else if let Some(wait) = message.due_at.and_then(|due| due.duration_since(wall_clock()).ok()) {
         // No earlier delivery was an attempt, even if its consumer died before it could record that.
         lease.message.attempt = 1;
-        let (hidden, raised) = tokio::join!(give_back(group, &lease, wait), group.fit_limit_to_delayed());
+        let (hidden, raised) = tokio::join!(give_back(group, &lease, wait), group.fit_limit(Waiting::More));
         hidden.and(raised)?;
     } else if attempt <= settings.config.deliveries_max || !give_up(group, &lease).await? {
         lease.timeout = settings.config.visibility_timeout;
@@ -67,7 +67,15 @@ async fn give_up(group: &RemoteGroup, lease: &Lease) -> Result<bool> {
 async fn fail(group: &RemoteGroup, lease: &Lease, delay: Option<Duration>, reason: &str) -> Result<()> {
     let (config, message) = (&group.recent_settings().await?.config, &lease.message);
     if message.attempt < config.deliveries_max {
-        return nack(group, lease, config.retry_delay(delay, message.sequence, message.attempt)).await;
+        let delay = config.retry_delay(delay, message.sequence, message.attempt);
+        nack(group, lease, delay).await?;
+        // The nack has taken effect, so a failure of this is not the caller's.
+        if !delay.is_zero() {
+            if let Err(error) = group.fit_limit(Waiting::More).await {
+                tracing::warn!(%error, "cannot raise the consumer's limit; retries count towards `pending_max`");
+            }
+        }
+        return Ok(());
     }
     match dead_letter(group, lease, reason).await {
         Err(Error::Full { .. } | Error::DiskFull { .. }) => nack(group, lease, PARKED).await,
@@ -88,10 +96,14 @@ async fn give_back(group: &RemoteGroup, lease: &Lease, delay: Duration) -> Resul
 
 async fn finish(group: &RemoteGroup, lease: &Lease) -> Result<()> {
     answer(group, lease, "+ACK").await?;
-    if receipt(lease)?.deliveries > lease.message.attempt {
+    let (message, deliveries) = (&lease.message, receipt(lease)?.deliveries);
+    if deliveries > 1 {
         let cleared = Box::pin(async {
-            group.clear_refund(lease.message.sequence).await?;
-            if lease.message.due_at.is_some() { group.fit_limit_to_delayed().await } else { Ok(()) }
+            if deliveries > message.attempt {
+                group.clear_refund(message.sequence).await?;
+            }
+            let has_waited = message.due_at.is_some() || message.attempt > 1;
+            if has_waited { group.fit_limit(Waiting::Fewer).await } else { Ok(()) }
         });
         // A record or limit that stays only takes space, so the acknowledgement does not wait long for this.
         let _ = tokio::time::timeout(lease.timeout / 8, cleared).await;

@@ -80,6 +80,25 @@ async fn the_pending_limit_returns_after_the_delayed_jobs() {
 
 #[tokio::test]
 #[ignore = "needs nats-server"]
+async fn the_pending_limit_returns_after_the_retries() {
+    let cluster = NatsCluster::start(1).await;
+    let queue = queue(&cluster, 2).await;
+    try_join_all((0..6).map(|body| queue.send(body))).await.unwrap();
+    let mut consumer = queue.consumer();
+    for _ in 0..12 {
+        let delivery = soon(consumer.receive()).await.unwrap();
+        match delivery.attempt {
+            1 => delivery.nack_after(SECOND).await.unwrap(),
+            _ => delivery.ack().await.unwrap(),
+        }
+    }
+    try_join_all((0..3).map(|body| queue.send(body))).await.unwrap();
+    let _held = [soon(consumer.receive()).await.unwrap(), soon(consumer.receive()).await.unwrap()];
+    assert!(timeout(SECOND, consumer.receive()).await.is_err());
+}
+
+#[tokio::test]
+#[ignore = "needs nats-server"]
 async fn delayed_jobs_may_take_all_places_that_the_server_allows() {
     let cluster = NatsCluster::start_with(1, "limits { max_ack_pending: 20 }", "").await;
     let queue = queue(&cluster, 10).await;

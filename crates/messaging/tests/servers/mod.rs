@@ -42,7 +42,7 @@ async fn soon<T>(future: impl Future<Output = T>) -> T {
 async fn single_server_conforms() {
     let cluster = NatsCluster::start(1).await;
     let failures =
-        Suite::prepare_revision(cluster.broker_at(0, patient()).await, 3).await.unwrap().run().await;
+        Suite::prepare_revision(cluster.broker_at(0, patient()).await, 4).await.unwrap().run().await;
     assert!(failures.is_empty(), "{failures:#?}");
 }
 
@@ -50,7 +50,7 @@ async fn single_server_conforms() {
 #[ignore = "needs nats-server"]
 async fn cluster_conforms_with_a_server_killed() {
     let mut cluster = NatsCluster::start(3).await;
-    let suite = Suite::prepare_revision(cluster.broker_at(1, patient()).await, 3).await.unwrap();
+    let suite = Suite::prepare_revision(cluster.broker_at(1, patient()).await, 4).await.unwrap();
     cluster.kill(1);
     // The checks count deliveries and publish without IDs, so they cannot run through an election.
     cluster.await_failover(1).await;
