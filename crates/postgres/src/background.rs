@@ -142,7 +142,7 @@ async fn listen(database: &Database, publisher: &Publisher<Status, Event>) {
     }
 }
 
-/// Returns when the connection has ended or gone silent.
+/// Returns when the connection has ended, has gone silent or leads to a read-only server.
 async fn exchange_notifications(database: &Database, mut listener: PgListener) -> Result<(), BoxError> {
     let (mut sent, mut pause) = (Instant::now(), NOTIFY_PAUSE_MIN);
     loop {
@@ -157,7 +157,11 @@ async fn exchange_notifications(database: &Database, mut listener: PgListener) -
             signals = unsent => {
                 let (schema, start) = (&database.config.schema, Instant::now());
                 let script = String::from_iter(signals.iter().map(|signal| format!("NOTIFY \"{schema}\", '{signal}';")));
-                timeout(PING_INTERVAL, sqlx::raw_sql(AssertSqlSafe(script + "SELECT")).execute(&mut listener)).await??;
+                let script = AssertSqlSafe(script + "SELECT current_setting('transaction_read_only')::boolean");
+                let rows = timeout(PING_INTERVAL, sqlx::raw_sql(script).fetch_all(&mut listener)).await??;
+                if rows.iter().any(|row| row.try_get(0).unwrap_or(false)) {
+                    return Err("the server is read-only".into());
+                }
                 sent = Instant::now();
                 // Each notification wakes a connection of each process, so a busy server gets fewer.
                 pause = (20 * (sent - start)).clamp(NOTIFY_PAUSE_MIN, NOTIFY_PAUSE_MAX);

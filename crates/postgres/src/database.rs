@@ -156,10 +156,17 @@ impl Database {
             let mut connection = self.acquire(options).await?;
             let script =
                 format!("SET TRANSACTION {READ_COMMITTED}; {}; {}", options.limits(), self.qualify(sql));
-            timeout_at(options.deadline, sqlx::raw_sql(AssertSqlSafe(script)).fetch_all(connection.sql()))
-                .await
-                .map_err(|_| Error::timed_out(Outcome::Unknown, "in a statement or its commit"))?
-                .map_err(|error| Error::of(error, true))
+            let result = timeout_at(
+                options.deadline,
+                sqlx::raw_sql(AssertSqlSafe(script)).fetch_all(connection.sql()),
+            )
+            .await
+            .map_err(|_| Error::timed_out(Outcome::Unknown, "in a statement or its commit"))?
+            .map_err(|error| Error::of(error, true));
+            if result.as_ref().is_err_and(Error::is_read_only) {
+                self.connections.reconnect(connection);
+            }
+            result
         };
         self.with_retries(options, attempt).await
     }
@@ -209,17 +216,23 @@ impl Database {
             false => None,
         };
         let mut connection = self.acquire(options).await?;
-        let begun =
-            timeout_at(deadline, connection.begin(format!("BEGIN {READ_COMMITTED}; {}", options.limits())))
-                .await;
-        let mut transaction = begun
+        let begin = format!("BEGIN {READ_COMMITTED}; {}", options.limits());
+        let mut transaction = timeout_at(deadline, connection.begin(begin))
+            .await
             .map_err(|_| not_done("waiting for the server"))?
             .map_err(|error| Error::of(error, false))?;
         let worked = timeout_at(deadline, work(&mut Scope(&mut transaction, PhantomData))).await;
         match worked.map_err(|_| not_done("in a statement, which may wait for a lock"))? {
             Ok(value) => commit(transaction, deadline).await.map(|()| Ok(value)),
             Err(Abort::Other(error)) => Ok(Err(error)),
-            Err(Abort::Sql(error)) => Err(Error::of(error, false)),
+            Err(Abort::Sql(error)) => {
+                let error = Error::of(error, false);
+                drop(transaction);
+                if error.is_read_only() {
+                    self.connections.reconnect(connection);
+                }
+                Err(error)
+            }
         }
     }
 

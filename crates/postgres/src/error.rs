@@ -123,6 +123,11 @@ impl Error {
         matches!(self, Self::Unavailable { source, .. } if is_lock_conflict(source))
     }
 
+    /// Whether the server refuses writes, as a standby does.
+    pub(crate) fn is_read_only(&self) -> bool {
+        self.code().as_deref() == Some("25006")
+    }
+
     fn is_disk_full(&self) -> bool {
         self.code().as_deref() == Some("53100")
     }

@@ -36,6 +36,7 @@ mod connections;
 mod database;
 mod error;
 mod exclusive;
+mod handler_transaction;
 mod inbox;
 mod migrate;
 mod postgres;

@@ -17,15 +17,18 @@ const MIGRATIONS: [&str; 5] = [
 ];
 
 /// Revision `n` of the latest version. A process can use a schema with any later revision.
-const REVISIONS: [&[&str]; 1] = [&[
-    include_str!("../migrations/5.1/1_tables.sql"),
-    include_str!("../migrations/5.1/2_recovery.sql"),
-    include_str!("../migrations/5.1/3_publishing.sql"),
-    include_str!("../migrations/5.1/4_room.sql"),
-    include_str!("../migrations/5.1/5_consuming.sql"),
-    include_str!("../migrations/5.1/6_events.sql"),
-    include_str!("../migrations/5.1/7_cleaning.sql"),
-]];
+const REVISIONS: [&[&str]; 2] = [
+    &[
+        include_str!("../migrations/5.1/1_tables.sql"),
+        include_str!("../migrations/5.1/2_recovery.sql"),
+        include_str!("../migrations/5.1/3_publishing.sql"),
+        include_str!("../migrations/5.1/4_room.sql"),
+        include_str!("../migrations/5.1/5_consuming.sql"),
+        include_str!("../migrations/5.1/6_events.sql"),
+        include_str!("../migrations/5.1/7_cleaning.sql"),
+    ],
+    &[include_str!("../migrations/5.2/1_publishing.sql"), include_str!("../migrations/5.2/2_consuming.sql")],
+];
 
 /// A current schema is only read, so a role without `CREATE` can open it.
 pub(crate) async fn migrate(database: &Database) -> Result<(), Error> {

@@ -13,12 +13,12 @@ use quorate_driver::handle::{Events, Handle, Observer, Publisher, Stop, Task, Un
 use quorate_messaging::broker::{Availability, Due, Published};
 use quorate_messaging::{self as messaging, Broker, Delivery, Failure, Message, Payload, Topic};
 use sqlx::{PgConnection, PgPool};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::background::{self, Event, Status};
 use crate::broker::PgBroker;
-use crate::database::{self, Database, Retry};
-use crate::{Config, Error, broker, migrate, store};
+use crate::database::{self, Database};
+use crate::{Config, Error, broker, handler_transaction, migrate, store};
 
 /// A schema of queues and events in a PostgreSQL database. Clones share it. See the [example](crate#example).
 ///
@@ -139,6 +139,10 @@ impl Postgres {
     ///
     /// Each running handler holds a connection of the pool. The transaction has the connection's default isolation level, unless the
     /// handler starts with `SET TRANSACTION`. See the [example](crate#example).
+    ///
+    /// The server enforces the worker's `handler_timeout` too, as the transaction's `statement_timeout` and
+    /// `idle_in_transaction_session_timeout`, unless yours are shorter. If a statement still runs 2 s after its handler was
+    /// cancelled, its session is terminated. So the locks of a failed attempt do not outlast it for long.
     #[doc(alias("exactly-once", "transactional worker"))]
     pub fn transactional<T: Send + 'static, H>(
         &self,
@@ -158,14 +162,8 @@ impl Postgres {
                 let receipt = messaging::internal::current_receipt()
                     .ok_or("a transactional handler must run in its worker's task")?;
                 let database = postgres.database();
-                // The worker limits this wait, and keeps the lease meanwhile.
-                let mut connection = loop {
-                    match database.acquire(database.options(Retry::Never)).await {
-                        Err(Error::Unavailable { .. }) => sleep(database.config.poll_interval).await,
-                        result => break result?,
-                    }
-                };
-                let mut transaction = connection.begin("BEGIN".into()).await?;
+                let mut opened = handler_transaction::open(database).await?;
+                let mut transaction = opened.begin(messaging::internal::handler_time_left()).await?;
                 handler(&mut transaction, message).await?;
                 let finish = async {
                     // Once the message is locked, the end of its lease does not free it.
@@ -175,7 +173,8 @@ impl Postgres {
                     );
                     sqlx::raw_sql(sqlx::AssertSqlSafe(limit)).execute(&mut *transaction).await?;
                     broker::ack_in(database, &mut transaction, &receipt).await?;
-                    Ok(postgres.commit(transaction).await?)
+                    // The acknowledgement has shown that no earlier statement failed.
+                    Ok(postgres.commit_checked(transaction, Instant::now() + database.config.timeout).await?)
                 };
                 messaging::internal::note_acknowledgement(true);
                 finish.await.inspect_err(|_| messaging::internal::note_acknowledgement(false))
@@ -249,12 +248,22 @@ impl Postgres {
     /// [`Error::Unavailable`] or [`Error::Refused`], also if an earlier statement has failed, which a plain `COMMIT` would not
     /// report.
     pub async fn commit(&self, mut transaction: sqlx::Transaction<'_, sqlx::Postgres>) -> Result<(), Error> {
-        let (database, deadline) = (self.database(), Instant::now() + self.database().config.timeout);
+        let deadline = Instant::now() + self.database().config.timeout;
         let checked =
             tokio::time::timeout_at(deadline, sqlx::raw_sql("SELECT").execute(&mut *transaction)).await;
         checked
             .map_err(|_| Error::timed_out(quorate_core::Outcome::NotDone, "before the commit"))?
             .map_err(|error| Error::of(error, false))?;
+        self.commit_checked(transaction, deadline).await
+    }
+
+    /// Commits a transaction in which no statement has failed.
+    async fn commit_checked(
+        &self,
+        transaction: sqlx::Transaction<'_, sqlx::Postgres>,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let database = self.database();
         database::commit(transaction, deadline).await?;
         if !database.config.notify {
             database.signals.wake(None);

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use crate::{MOMENT, config, count, execute, soon, start, until};
 
 async fn conforms(postgres: &Postgres) {
-    let failures = Suite::prepare_revision(postgres.broker(), 3).await.unwrap().run().await;
+    let failures = Suite::prepare_revision(postgres.broker(), 4).await.unwrap().run().await;
     assert!(failures.is_empty(), "{failures:#?}");
 }
 
@@ -49,6 +49,26 @@ async fn it_conforms_behind_a_transaction_pooler_with_serializable_as_the_defaul
     let mut server = Server::with_options("-c fsync=off -c default_transaction_isolation=serializable");
     let pool = PgPool::connect(&server.pooler()).await.unwrap();
     conforms(&Postgres::open_with(&pool, config(|it| it.schema = "Pooled-1".into())).await.unwrap()).await;
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn only_leases_count_towards_the_pending_limit() {
+    let (_server, pool, postgres) = start().await;
+    let mut delivery = GroupConfig::default();
+    delivery.pending_max = 1;
+    let queue =
+        Queue::<u32>::open_with(postgres.broker(), "jobs", TopicConfig::default(), delivery).await.unwrap();
+    try_join_all((1..=3).map(|job| queue.send(job))).await.unwrap();
+    let mut consumer = queue.consumer();
+    // The retry is due sooner than a lease would end.
+    soon(consumer.receive()).await.unwrap().nack_after(Duration::from_secs(25)).await.unwrap();
+    let second = soon(consumer.receive()).await.unwrap();
+    assert_eq!(second.body, 2);
+    execute(&pool, "UPDATE quorate.deliveries SET visible_at = 0 WHERE seq = 1").await;
+    assert!(timeout(2 * MOMENT, consumer.receive()).await.is_err());
+    second.ack().await.unwrap();
+    assert_eq!([take(&mut consumer).await, take(&mut consumer).await], [1, 3]);
 }
 
 #[tokio::test]

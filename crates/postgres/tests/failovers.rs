@@ -105,6 +105,48 @@ async fn a_worker_goes_on_after_a_restore_refused_logins_and_missing_objects() {
     run(3).await;
 }
 
+/// The old server stays up as a standby, and only new connections reach the primary.
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_pool_leaves_a_read_only_server() {
+    let (primary, admin, other) = start().await;
+    let jobs = Queue::<u32>::open(other.broker(), "jobs").await.unwrap();
+    let standby = primary.standby();
+    let pool = PgPoolOptions::new().max_connections(20).connect(&primary.url()).await.unwrap();
+    let postgres = Postgres::open_with(&pool, config(|it| it.timeout = 10 * MOMENT)).await.unwrap();
+    let queue = Queue::<u32>::attach(postgres.broker(), "jobs").await.unwrap();
+    let lead_to_standby = async || {
+        let old = try_join_all((0..20).map(|_| pool.acquire())).await.unwrap();
+        pool.set_connect_options(standby.url().parse().unwrap());
+        try_join_all(old.into_iter().map(|connection| connection.close())).await.unwrap();
+        let read_only = try_join_all((0..20).map(|_| pool.acquire())).await.unwrap();
+        pool.set_connect_options(primary.url().parse().unwrap());
+        drop(read_only);
+    };
+
+    lead_to_standby().await;
+    queue.send(1).await.unwrap();
+
+    // With no call, the periodic check does it for the application's own queries.
+    lead_to_standby().await;
+    until(&pool, "SELECT (NOT pg_is_in_recovery())::integer::bigint").await;
+
+    // A handler loses no attempt. Its job comes through another pool, so that no fetch reconnects first.
+    let write = postgres.transactional(|sql, job: Message<u32>| {
+        Box::pin(async move {
+            sqlx::query("CREATE TABLE attempts AS SELECT $1")
+                .bind(i64::from(job.attempt))
+                .execute(sql)
+                .await?;
+            Ok(())
+        })
+    });
+    lead_to_standby().await;
+    let _worker = jobs.worker().start(write).unwrap();
+    until(&admin, "SELECT count(*) FROM attempts").await;
+    assert_eq!(count(&admin, "SELECT * FROM attempts").await, 1);
+}
+
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn silent_connections_do_not_stay_in_the_pool() {
@@ -282,7 +324,7 @@ async fn it_conforms_through_a_promotion_and_through_a_restore() {
         old.require_standby(is_promoted);
         let (address, _, postgres) = behind_an_address(&old).await;
         let (suite, pool) = (
-            Suite::prepare_revision(postgres.broker(), 3).await.unwrap(),
+            Suite::prepare_revision(postgres.broker(), 4).await.unwrap(),
             PgPool::connect(&old.url()).await.unwrap(),
         );
         let suite = tokio::spawn(suite.run());

@@ -18,12 +18,17 @@ use crate::{MOMENT, count, execute, start, until};
 
 /// The rows and index entries that `call` reads, in a transaction that commits.
 pub(crate) async fn reads(pool: &PgPool, call: impl AsyncFnOnce(&mut PgConnection)) -> i64 {
-    let total = "SELECT sum(pg_stat_get_xact_tuples_returned(oid))::bigint FROM pg_class WHERE relnamespace = 'quorate'::regnamespace";
     let mut transaction = pool.begin().await.unwrap();
-    let before: i64 = sqlx::query_scalar(total).fetch_one(&mut *transaction).await.unwrap();
+    let before = reads_so_far(&mut transaction).await;
     call(&mut transaction).await;
-    let after: i64 = sqlx::query_scalar(total).fetch_one(&mut *transaction).await.unwrap();
+    let after = reads_so_far(&mut transaction).await;
     transaction.commit().await.map(|()| after - before).unwrap()
+}
+
+/// The count of reads, which the server does not reset within a transaction.
+pub(crate) async fn reads_so_far(transaction: &mut PgConnection) -> i64 {
+    let total = "SELECT sum(pg_stat_get_xact_tuples_returned(oid))::bigint FROM pg_class WHERE relnamespace = 'quorate'::regnamespace";
+    sqlx::query_scalar(total).fetch_one(transaction).await.unwrap()
 }
 
 /// Keeps dead rows in the indexes, as a backup does.
@@ -244,6 +249,45 @@ async fn a_job_reads_little_of_a_backlog_that_is_newer_than_the_plans() {
         let read = reads(&pool, job).await;
         assert!(read < 200, "{read}");
     }
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_publish_reads_few_ids_in_a_burst_after_a_quiet_time() {
+    let server = Server::with_options("-c fsync=off -c autovacuum=off");
+    let pool = PgPoolOptions::new().max_connections(1).connect(&server.url()).await.unwrap();
+    let postgres = Postgres::open(&pool).await.unwrap();
+    let queue = Queue::<u32>::open(postgres.broker(), "jobs").await.unwrap();
+    let message = |job: u32| Message::new(job).with_id(job.to_string());
+    for round in 0..2 {
+        // This is what the cleaning and autovacuum leave once all IDs have expired.
+        execute(&pool, "DELETE FROM quorate.message_ids").await;
+        execute(&pool, "VACUUM ANALYZE").await;
+        try_join_all((0..1_000).map(|job| queue.publish(message(job)))).await.unwrap();
+        let publish = async |sql: &mut PgConnection| {
+            postgres.publish(sql, queue.topic(), message(1_000)).await.unwrap();
+        };
+        let read = reads(&pool, publish).await;
+        assert!(read < 50, "round {round}: {read}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_fetch_reads_a_bounded_number_of_retries() {
+    let (_server, pool, postgres) = start().await;
+    Queue::<u32>::open(postgres.broker(), "jobs").await.unwrap();
+    let fill = "
+        INSERT INTO quorate.deliveries (group_id, seq, attempt, reason, visible_at)
+        SELECT 1, seq, 1, 'failed', quorate.now_us() + (seq % 2) * 3600e6 FROM generate_series(1, 60000) seq";
+    execute(&pool, fill).await;
+    let fetch = async |sql: &mut PgConnection| {
+        let lease = sqlx::query_scalar("SELECT seqs FROM quorate.lease(1, 1, NULL, NULL)");
+        let leased: Vec<i64> = lease.fetch_one(sql).await.unwrap();
+        assert_eq!(leased, [2]);
+    };
+    let read = reads(&pool, fetch).await;
+    assert!(read < 11_000, "{read}");
 }
 
 #[tokio::test]

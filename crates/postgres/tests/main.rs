@@ -6,10 +6,12 @@ mod access;
 mod broker;
 mod events;
 mod failovers;
+mod isolation;
 mod limits;
 mod load;
 mod outages;
 mod released;
+mod timeouts;
 mod transactions;
 
 use std::time::Duration;

@@ -110,7 +110,9 @@ pub(super) async fn save_topic(
                 let insert = "INSERT INTO @.topics (name, settings) VALUES ($1, $2::jsonb) ON CONFLICT DO NOTHING RETURNING id";
                 if let Some(row) = database.query(insert).bind(topic).bind(&settings).fetch_optional(scope.sql()).await? {
                     let id: i32 = row.try_get(0)?;
-                    for sequence in [format!("numbers_{id}"), format!("credit_{id} INCREMENT -1 MAXVALUE {} START 0", i64::MAX)] {
+                    // Without credit, the first publishers would all read the usage, which is a conflict if they are serializable.
+                    let credit = signed(config.messages_max.min(config.bytes_max / 1024)) - 1;
+                    for sequence in [format!("numbers_{id}"), format!("credit_{id} INCREMENT -1 MAXVALUE {} START {credit}", i64::MAX)] {
                         database.query(&format!("CREATE SEQUENCE IF NOT EXISTS @.{sequence}")).execute(scope.sql()).await?;
                     }
                     if config.retention == Retention::UntilAcked {

@@ -57,6 +57,6 @@ async fn a_released_process_works_through_the_migration_and_after_a_restart() {
     );
 
     let restarted = released::Postgres::open(&pool).await.unwrap();
-    let failures = Suite::prepare_revision(restarted.broker(), 3).await.unwrap().run().await;
+    let failures = Suite::prepare_revision(restarted.broker(), 4).await.unwrap().run().await;
     assert!(failures.is_empty(), "{failures:#?}");
 }
