@@ -8,7 +8,9 @@ use quorate_transport::{AddressError, Lane, Message, PeerEvent, Refusal, SendErr
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::roads::{CLUSTER, Echo, Lines, ONE, PROTOCOL, TWO, builder, builder_with, config, soon};
+use crate::roads::{
+    CLUSTER, Echo, Lines, ONE, PROTOCOL, TWO, WithLatency, builder, builder_with, config, soon,
+};
 use crate::support::{Answers, Wires, checksummed, hello};
 
 /// One call on each lane, without retries.
@@ -111,6 +113,25 @@ async fn a_failed_dial_says_why_and_adds_no_peer() {
     one.shutdown().await;
     assert!(matches!(one.dial("two").await, Err(AddressError::Closed)));
     assert!(matches!(one.set_peer_address(TWO, "two"), Err(AddressError::Closed)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refusal_at_a_peers_former_address_is_not_that_of_the_dialled_one() {
+    let (lines, latency) = (Lines::default(), Duration::from_millis(100));
+    let connector = WithLatency(lines.clone(), latency);
+    let one = builder(ONE).config(config()).start(connector, lines.listen("former")).unwrap();
+    one.set_peer_address(TWO, "former").unwrap();
+    let two = start(builder(TWO), &lines, "current");
+    // Node 2 stops after it has identified itself, so the link falls back to the address that node 1 has taken over.
+    let stop = async {
+        sleep(latency * 3 / 2).await;
+        two.shutdown().await;
+        drop(two);
+    };
+    let (dialled, ()) = tokio::join!(one.dial("current"), stop);
+    let error = dialled.unwrap_err();
+    assert!(matches!(error, AddressError::Unreachable { .. }), "{error:?}");
+    assert!(error.to_string().contains("former address"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]

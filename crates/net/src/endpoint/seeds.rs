@@ -43,6 +43,13 @@ impl Endpoint {
         let error = match timeout(limit, ended).await.ok().and_then(Result::ok).as_deref() {
             Some(Attempt::Up(_)) => return Ok(node),
             _ if *self.closing.borrow() => AddressError::Closed,
+            // The node has just identified itself at `address`, so this answer is from an address that it had before.
+            Some(Attempt::Refused(refusal @ (Refusal::Itself | Refusal::WrongNode { .. }))) => {
+                AddressError::unreachable(
+                    address,
+                    format!("node {node} was dialled at its former address: {refusal}"),
+                )
+            }
             Some(Attempt::Refused(refusal)) => AddressError::refused(address, *refusal),
             Some(Attempt::Failed(cause)) => AddressError::unreachable(address, cause.as_str()),
             _ => AddressError::unreachable(address, format!("node {node} did not connect within {limit:?}")),
