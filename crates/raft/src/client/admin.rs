@@ -2,6 +2,7 @@
 
 pub(super) mod messages;
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io::{self, Write};
 use std::path::Path;
@@ -239,16 +240,25 @@ impl Admin {
         Ok(EntryId::new(term, index))
     }
 
-    /// The member list of any server, which may be stale.
+    /// The member list of any server, which may be stale. It is empty only if no server that answers has one.
     async fn known_members(&self) -> Result<Members, ClientError> {
-        let answer = self.0.call(Request::Route, Effect::None).await?;
-        let members = Members::from(
-            messages::decode::<MemberList>(&answer.bytes).map_err(|failure| self.error(failure))?,
-        );
-        if let Route::Remote(servers) = &self.0.route {
+        let mut empty_servers = BTreeSet::new();
+        loop {
+            let answer = self.0.call(Request::Route, Effect::None).await?;
+            let list =
+                messages::decode::<MemberList>(&answer.bytes).map_err(|failure| self.error(failure))?;
+            let members = Members::from(list);
+            let Route::Remote(servers) = &self.0.route else { return Ok(members) };
             servers.learn(members.nodes.iter().map(|member| (member.id, member.address.clone())));
+            // The client takes the servers in turn, so it has tried all when it meets one again.
+            if !members.nodes.is_empty() || !empty_servers.insert(answer.server) {
+                return Ok(members);
+            }
+            // A process that waits to be added knows nothing about the cluster.
+            if let Some(choice) = servers.chosen().filter(|choice| choice.node() == answer.server) {
+                servers.failed(choice);
+            }
         }
-        Ok(members)
     }
 
     /// Returns why the member could not be dialed. The transport may have another route to it.
