@@ -72,8 +72,13 @@ impl Listed {
         meet: impl Fn(String) -> F,
     ) -> Findings<I> {
         let (mut addresses, mut unresolved) = (Vec::new(), None);
-        for answer in join_all(names.iter().map(|name| transport.resolve_seed(name))).await {
+        let mut local_names = BTreeMap::new();
+        let resolved = join_all(names.iter().map(|name| transport.resolve_seed(name))).await;
+        for (name, answer) in names.iter().zip(resolved) {
             let answer = answer.map_err(|error| unresolved = Some(error.to_string())).unwrap_or_default();
+            if answer.iter().all(|address| is_loopback(address)) {
+                local_names.extend(answer.iter().map(|address| (address.clone(), name.clone())));
+            }
             let has_both = BTreeSet::from_iter(answer.iter().filter_map(|it| is_ipv4(it))).len() == 2;
             addresses.extend(answer.into_iter().map(|address| (address, has_both)));
         }
@@ -81,7 +86,12 @@ impl Listed {
         let answers = join_all(self.0.keys().cloned().map(meet)).await;
         let dual_stack =
             self.0.iter().filter(|(_, (_, has_both))| *has_both).map(|(it, _)| it.clone()).collect();
-        Findings { unresolved, answers: self.0.keys().cloned().zip(answers).collect(), dual_stack }
+        Findings {
+            unresolved,
+            answers: self.0.keys().cloned().zip(answers).collect(),
+            dual_stack,
+            local_names,
+        }
     }
 
     /// Adds the addresses of a lookup. Only a complete one can show that an address is gone.
@@ -121,6 +131,8 @@ pub struct Findings<I> {
     answers: BTreeMap<String, Answer<I>>,
     /// The addresses of names that have both IP versions.
     dual_stack: BTreeSet<String>,
+    /// The name of each address whose name has only loopback addresses on this host.
+    local_names: BTreeMap<String, String>,
 }
 
 impl<I: Introduction> Findings<I> {
@@ -132,9 +144,15 @@ impl<I: Introduction> Findings<I> {
         })
     }
 
-    /// The first listed address that leads to this process.
+    /// The first listed address that leads to this process, and preferably one that does so from other hosts too.
+    ///
+    /// A host's own name often resolves to a loopback address on that host only. The result is then the name.
     pub fn own_address(&self) -> Option<&String> {
-        self.answers.iter().find(|(_, answer)| matches!(answer, Answer::Itself)).map(|(address, _)| address)
+        let own = self.answers.iter().filter(|(_, answer)| matches!(answer, Answer::Itself));
+        let address = own.map(|(address, _)| address).min_by_key(|address| is_loopback(address))?;
+        let has_other_hosts = self.answers.keys().any(|listed| !is_loopback(listed));
+        let is_host_name = has_other_hosts || address.starts_with(DEBIAN_HOST_ADDRESS);
+        self.local_names.get(address).filter(|_| is_host_name).or(Some(address))
     }
 
     /// The nodes and addresses with which the empty node `id` may form a cluster.
@@ -190,6 +208,11 @@ impl<I: Introduction> Findings<I> {
     }
 }
 
+/// Whether an address is an IP address that leads each host to itself.
+pub fn is_loopback(address: &str) -> bool {
+    address.parse().is_ok_and(|address: SocketAddr| address.ip().is_loopback())
+}
+
 fn is_ipv4(address: &str) -> Option<bool> {
     address.parse().ok().map(|address: SocketAddr| address.is_ipv4())
 }
@@ -198,3 +221,5 @@ fn is_ipv4(address: &str) -> Option<bool> {
 pub const ADDRESSES_MAX: usize = 31;
 /// The most addresses that one lookup adds.
 const LISTED_MAX: usize = 128;
+/// What Debian's `/etc/hosts` gives the host's own name.
+const DEBIAN_HOST_ADDRESS: &str = "127.0.1.1:";

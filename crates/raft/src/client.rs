@@ -37,6 +37,8 @@ use self::protocol::Request;
 pub(crate) use self::protocol::describe;
 pub use self::protocol::{CLIENT_PROTOCOL, FEED_PROTOCOL};
 pub use self::server::Server;
+#[doc(hidden)]
+pub use self::server::ServiceNames;
 pub use self::servers::{Choice, Servers};
 pub(crate) use self::sessions::Borrowed;
 use self::sessions::Sessions;

@@ -118,9 +118,10 @@ impl Exchange {
             CallError::NotSent(Reason::Full) => Code::Busy,
             CallError::Remote(status) if status.code() == StatusCode::Overloaded => Code::Busy,
             CallError::Remote(status) if status.code() == StatusCode::Unsupported => {
-                let group = self.group;
-                return Code::Elsewhere
-                    .because(format!("node {node} serves no clients of group {group}; see `Node::serve`"));
+                let (group, served) = (self.group, status.text());
+                return Code::NotServed.because(format!(
+                    "node {node} serves no clients of group {group}: {served}; check the name, or see `Node::serve`"
+                ));
             }
             CallError::DeadlineExceeded { sent: true } => {
                 return Code::InDoubt.because(format!("node {node} did not answer within {limit:.1?}"));

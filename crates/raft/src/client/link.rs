@@ -86,6 +86,7 @@ impl Attempts {
             Code::Elsewhere
             | Code::OtherCluster
             | Code::Successor
+            | Code::NotServed
             | Code::Busy
             | Code::InDoubt
             | Code::SessionExpired => ClientError::Unavailable(text),
@@ -296,7 +297,7 @@ impl Link {
             attempts.reason = reply.result.as_ref().err().map(|failure| failure.text.clone());
             reply.result.map(|bytes| Answer { bytes, token: reply.token, server: choice.node() })
         });
-        if let Err(Failure { code: Code::OtherCluster, text }) = &result {
+        if let Err(Failure { code: Code::OtherCluster | Code::NotServed, text }) = &result {
             attempts.reason.get_or_insert_with(|| text.clone());
         }
         match &result {

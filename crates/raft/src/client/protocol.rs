@@ -125,6 +125,8 @@ pub(super) enum Code {
     OtherCluster,
     /// Not done. The server's cluster was restored or recovered from the expected one, which may still run.
     Successor,
+    /// Not done. The node has no server for the group. The client concludes this, and no reply has it.
+    NotServed,
 }
 
 impl Code {
@@ -149,7 +151,10 @@ impl Code {
 
     /// Whether the client tries another server.
     pub(super) fn leaves_server(self) -> bool {
-        matches!(self, Self::Elsewhere | Self::OtherCluster | Self::Successor | Self::InDoubt)
+        matches!(
+            self,
+            Self::Elsewhere | Self::OtherCluster | Self::Successor | Self::NotServed | Self::InDoubt
+        )
     }
 
     /// Drops the text's statement of the outcome, which the client's error makes for all attempts together.

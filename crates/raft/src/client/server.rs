@@ -34,6 +34,10 @@ pub struct Server {
     node: Arc<AnyNode>,
 }
 
+/// Tells the clients of a group that this transport does not serve what it serves instead. It is for `quorate::Cluster`.
+#[doc(hidden)]
+pub struct ServiceNames(Arc<Shared>);
+
 #[derive(Clone, Copy)]
 pub(super) struct Caller {
     node: NodeId,
@@ -55,6 +59,8 @@ impl Caller {
 /// The registrations on one transport.
 struct Shared {
     groups: Groups,
+    /// What a client of an unknown group is told.
+    names: Arc<Mutex<String>>,
     networks: [Network; 2],
 }
 
@@ -150,6 +156,24 @@ impl fmt::Debug for Server {
     }
 }
 
+impl ServiceNames {
+    /// Answers clients until it is dropped, even if the transport has no [`Server`].
+    pub fn new(transport: Arc<dyn Transport>) -> Result<Self, StartError> {
+        Shared::of(transport).map(Self)
+    }
+
+    /// Sets the clause that such a client's error has.
+    pub fn set(&self, text: String) {
+        *self.0.names.lock().unwrap_or_else(PoisonError::into_inner) = text;
+    }
+}
+
+impl fmt::Debug for ServiceNames {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ServiceNames").finish_non_exhaustive()
+    }
+}
+
 impl Shared {
     fn of(transport: Arc<dyn Transport>) -> Result<Arc<Self>, StartError> {
         let mut registered = REGISTERED.lock().unwrap_or_else(PoisonError::into_inner);
@@ -161,7 +185,9 @@ impl Shared {
             return Ok(shared);
         }
         let groups = Groups::default();
+        let names = Arc::new(Mutex::new("it serves other groups".to_owned()));
         let serve = |protocol| {
+            let names = Arc::clone(&names);
             let (notified, called) = (Arc::clone(&groups), Arc::clone(&groups));
             Network::serve_clients(
                 Arc::clone(&transport),
@@ -174,13 +200,18 @@ impl Shared {
                 },
                 move |from, call| {
                     let (bytes, lane) = (call.body.len(), call.lane);
-                    decode(&called, from.node, call)
-                        .map(|(served, caller, request)| answer(served, caller, request, bytes, lane))
+                    let (served, caller, request) = decode(&called, from.node, call)?;
+                    let served = served.ok_or_else(|| {
+                        let names = names.lock().unwrap_or_else(PoisonError::into_inner);
+                        Status::new(StatusCode::Unsupported, names.clone())
+                    });
+                    Ok::<_, WireError>(answer(served, caller, request, bytes, lane))
                 },
             )
             .map_err(|error| StartError::Transport(error.to_string()))
         };
-        let shared = Arc::new(Self { networks: [serve(CLIENT_PROTOCOL)?, serve(FEED_PROTOCOL)?], groups });
+        let networks = [serve(CLIENT_PROTOCOL)?, serve(FEED_PROTOCOL)?];
+        let shared = Arc::new(Self { groups, names, networks });
         registered.push(Arc::downgrade(&shared));
         Ok(shared)
     }
@@ -201,14 +232,13 @@ fn decode(
 }
 
 async fn answer(
-    served: Option<Arc<Served>>,
+    served: Result<Arc<Served>, Status>,
     caller: Caller,
     request: Request,
     bytes: usize,
     lane: Lane,
 ) -> Result<Body, Status> {
-    let served =
-        served.ok_or_else(|| Status::new(StatusCode::Unsupported, "this group serves no clients"))?;
+    let served = served?;
     let class = match request {
         Request::Poll { .. } => Class::Poll,
         Request::Propose { .. } if lane == Lane::Control && bytes <= URGENT_BYTES_MAX => Class::Urgent,

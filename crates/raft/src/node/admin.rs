@@ -10,6 +10,7 @@ use crate::node::driver::Request;
 use crate::types::entry::EntryId;
 use crate::types::error::{AdminError, Misconfiguration, ProposeError};
 use crate::types::membership::{Change, MemberRole, Members};
+use crate::types::seed::Disagreement;
 use crate::types::state_machine::StateMachine;
 
 impl<S: StateMachine> Node<S> {
@@ -78,6 +79,14 @@ impl<S: StateMachine> Node<S> {
     /// [`AdminError`] if the node is overloaded or has stopped.
     pub async fn local_members(&self) -> Result<Members, AdminError> {
         self.any.local_members().await
+    }
+
+    /// The members that ask the [autopilot](crate::seed::Autopilot) for another number of voters than this node does.
+    ///
+    /// A leader compares itself with all members, and a follower with its leader. The node stays healthy meanwhile, so that a
+    /// rolling restart can change the number.
+    pub fn disagreements(&self) -> Vec<Disagreement> {
+        self.any.seeding.as_ref().map(|seeding| seeding.disagreements()).unwrap_or_default()
     }
 
     /// Makes a voter the leader, and returns once it leads. Call it on any member.

@@ -2,8 +2,10 @@
 
 mod config;
 mod decision;
+mod disagreement;
 mod doubt;
 
 pub use self::config::{Autopilot, Seed};
 pub use self::decision::{Action, Decision, Reason};
+pub use self::disagreement::Disagreement;
 pub use self::doubt::Doubt;

@@ -1,6 +1,7 @@
 //! The task of a node with a [`Seed`]. It finds the other processes and reports to the leader. On the leader, it manages
 //! the members through the calls that an operator has.
 
+mod agreement;
 mod autopilot;
 mod finding;
 mod introduction;
@@ -26,7 +27,7 @@ use crate::engine::{Event, Formation, Overview, Status};
 use crate::node::links::{Links, TransportLinks};
 use crate::types::config::Config;
 use crate::types::error::StartError;
-use crate::types::seed::{Doubt, Seed};
+use crate::types::seed::{Disagreement, Doubt, Seed};
 
 /// What the task asks of the engine's task.
 pub(crate) enum SeedRequest {
@@ -58,6 +59,9 @@ struct Board {
     /// On a leader: the members whose role is final for now.
     settled: BTreeSet<NodeId>,
     doubt: Option<Doubt>,
+    disagreements: Vec<Disagreement>,
+    /// The addresses at which a process has answered during the latest search, but does not run this group.
+    without_group: BTreeSet<String>,
     /// Whether this process has been ready in its final role, and cannot have lost that role while it was out of touch.
     is_settled: bool,
     unready_since: Option<Instant>,
@@ -101,6 +105,7 @@ impl Seeding {
         let (seed, transport) = (config.seed.clone()?, Arc::clone(links.transport()));
         let own = Introduction {
             size: seed.size as u8,
+            voters: seed.autopilot.map(|_| seed.voters() as u8),
             priority: seed.leader_priority,
             address: transport.advertised_address().unwrap_or_default(),
             zone: seed.zone.clone().unwrap_or_default(),
@@ -133,6 +138,10 @@ impl Seeding {
 
     pub(crate) fn doubt(&self) -> Option<Doubt> {
         self.lock().doubt.clone()
+    }
+
+    pub(crate) fn disagreements(&self) -> Vec<Disagreement> {
+        self.lock().disagreements.clone()
     }
 
     /// What a node that can answer calls still waits for, before the cluster can rely on it.

@@ -102,6 +102,16 @@ impl Replica {
         })
     }
 
+    /// Whether this node is the only voter, so that no other node is known to have all of its data.
+    pub fn is_only_copy(&self) -> bool {
+        self.is_voter && self.members.iter().filter(|(_, _, is_voter)| *is_voter).count() == 1
+    }
+
+    /// Whether the cluster has been restored or recovered from another.
+    pub fn is_successor(&self) -> bool {
+        !self.configuration.predecessors.is_empty()
+    }
+
     /// Whether both were read from the same state, with or without `verify`.
     pub fn has_same_log(&self, other: &Self) -> bool {
         self.recovered == other.recovered

@@ -45,7 +45,7 @@ pub struct Seed {
     pub autopilot: Option<Autopilot>,
 }
 
-/// The settings by which a leader manages the members. The leader's own values count.
+/// The settings by which a leader manages the members. The leader's own times count.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[cfg_attr(
     feature = "serde",
@@ -55,6 +55,9 @@ pub struct Seed {
 #[non_exhaustive]
 pub struct Autopilot {
     /// The number of voters to keep, 1 to 15. Other members are learners. The default, `None`, is [`Seed::size`].
+    ///
+    /// While the members' values [differ](super::Disagreement), the leader keeps any number of voters between the lowest and
+    /// the highest value.
     pub voters: Option<usize>,
     /// How long a learner must keep up before it gets a vote, and how long a voter must be unavailable before a learner
     /// takes its vote. At least three times [`Seed::interval`]. Default 10 s.
@@ -92,6 +95,12 @@ impl Seed {
     #[must_use]
     pub fn with_autopilot(self, autopilot: Autopilot) -> Self {
         Self { autopilot: Some(autopilot), ..self }
+    }
+
+    /// The number of voters that this node asks for.
+    #[cfg_attr(not(feature = "driver"), allow(dead_code))]
+    pub(crate) fn voters(&self) -> usize {
+        self.autopilot.and_then(|autopilot| autopilot.voters).unwrap_or(self.size)
     }
 }
 

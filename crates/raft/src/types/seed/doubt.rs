@@ -66,4 +66,7 @@ pub enum Doubt {
     /// The named node has the log of another cluster than this node.
     #[error("node {0} has the log of another cluster; empty the directories of the one that is not wanted")]
     ForeignCluster(NodeId),
+    /// The process at this address answers, but does not run this group.
+    #[error("the process at {0} answers, but has not started this service or group")]
+    NotStarted(String),
 }

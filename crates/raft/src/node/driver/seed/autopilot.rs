@@ -23,7 +23,8 @@ pub(super) struct Member {
 pub(super) enum Condition {
     /// Silent for `remove_after`.
     Dead,
-    /// Silent, or a voter that is too slow or is on another disk, for `stable_after`.
+    /// Silent, or a voter that is too slow or is on another disk. That began `stable_after` ago, and the member has not been
+    /// stable since.
     Unavailable,
     /// The same for a shorter time.
     Failing,

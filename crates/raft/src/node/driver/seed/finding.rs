@@ -47,7 +47,7 @@ impl Task {
                     searched = Instant::now();
                 }
             } else {
-                let (findings, ()) = join(self.search(&mut listed), self.try_recorded_address(address)).await;
+                let findings = self.search_and_find_own_address(&mut listed, address).await;
                 found = self.listed_nodes(&findings);
                 let doubt = self.conclude(&findings, &self.overview().await?, Instant::now() < listens_until);
                 searches = if self.report(doubt) { 1 } else { searches + 1 };
@@ -94,6 +94,20 @@ impl Task {
         true
     }
 
+    async fn search_and_find_own_address(
+        &self,
+        listed: &mut Listed,
+        recorded: Option<String>,
+    ) -> Findings<Introduction> {
+        // A loopback address leads to this process on any host, so the seed's address for it comes first.
+        if recorded.as_deref().is_some_and(seed::is_loopback) {
+            let findings = self.search(listed).await;
+            self.try_recorded_address(recorded).await;
+            return findings;
+        }
+        join(self.search(listed), self.try_recorded_address(recorded)).await.0
+    }
+
     /// A member that the seed does not list may still be where it was.
     async fn try_recorded_address(&self, recorded: Option<String>) {
         let Some(address) = recorded.filter(|_| self.shared.lock().own.address.is_empty()) else { return };
@@ -105,6 +119,7 @@ impl Task {
 
     async fn search(&self, listed: &mut Listed) -> Findings<Introduction> {
         let (names, stale_max) = (&self.seed.addresses, self.seed.stale_max);
+        self.shared.lock().without_group.clear();
         let findings = listed.search(&*self.transport, names, stale_max, |address| self.meet(address)).await;
         let leader = {
             let own = &mut self.shared.lock().own;
@@ -127,14 +142,18 @@ impl Task {
     }
 
     async fn meet(&self, address: String) -> Answer<Introduction> {
+        let address = &address;
         let introduce = |node| async move {
             let answer = self.introduce(node).await;
+            if matches!(&answer, Err(CallError::Remote(status)) if status.code() == StatusCode::Unsupported) {
+                self.shared.lock().without_group.insert(address.clone());
+            }
             if !self.shared.lock().heard.contains_key(&node) {
                 self.transport.suspend_peer(node);
             }
             answer
         };
-        seed::meet(&*self.transport, &address, introduce).await
+        seed::meet(&*self.transport, address, introduce).await
     }
 
     async fn introduce(&self, to: NodeId) -> Result<Introduction, CallError> {
@@ -163,7 +182,7 @@ impl Task {
         let board = &mut *self.shared.lock();
         let caller = board.recent(self.seed.interval).find(|(_, theirs)| theirs.instance.is_some());
         let caller = caller.map(|(node, _)| node);
-        let Board { own, foreign, is_leaving, .. } = board;
+        let Board { own, foreign, is_leaving, without_group, .. } = board;
         // The leader can add only a node that knows its own address.
         let not_added = |member| match own.address.is_empty() {
             _ if *is_leaving => Doubt::Left,
@@ -181,6 +200,9 @@ impl Task {
             (Formation::Never, Some(not_added(member)))
         } else {
             match findings.initial_members(self.config.node, own, self.seed.may_bootstrap) {
+                Err(Obstacle::Unreachable(address, _)) if without_group.contains(&address) => {
+                    (Formation::Wait, Some(Doubt::NotStarted(address)))
+                }
                 Err(obstacle) => {
                     let doubt = doubt(obstacle, self.seed.size);
                     // A name may list only the processes that are running.

@@ -25,6 +25,8 @@ pub(super) struct Introduction {
     pub(super) address: String,
     pub(super) zone: String,
     pub(super) leader: Option<(NodeId, String)>,
+    /// The number of voters that the node's autopilot would keep. Release 0.1.3 does not send it.
+    pub(super) voters: Option<u8>,
 }
 
 impl Introduction {
@@ -32,7 +34,8 @@ impl Introduction {
         let flags = u8::from(self.has_seen_cluster)
             | u8::from(self.wants_to_join) << 1
             | u8::from(self.leader.is_some()) << 2
-            | u8::from(self.settles_caller) << 3;
+            | u8::from(self.settles_caller) << 3
+            | u8::from(self.voters.is_some()) << 4;
         let (leader, leader_address) = self.leader.clone().unwrap_or_default();
         let mut out = vec![VERSION, flags, self.size, self.priority];
         [Instance::encode(self.instance), self.view, leader.get()]
@@ -42,6 +45,7 @@ impl Introduction {
             out.put_u16_le(text.len() as u16);
             out.put_slice(text.as_bytes());
         }
+        out.extend(self.voters);
         out.into()
     }
 
@@ -58,6 +62,7 @@ impl Introduction {
                 .ok_or(Error::Field("text"))
         };
         let (address, zone, leader_address) = (text()?, text()?, text()?);
+        let voters = if flags & 16 != 0 { Some(reader.u8()?) } else { None };
         let leader = (flags & 4 != 0).then(|| (leader.into(), leader_address));
         let (has_seen_cluster, wants_to_join, settles_caller) =
             (flags & 1 != 0, flags & 2 != 0, flags & 8 != 0);
@@ -72,6 +77,7 @@ impl Introduction {
             address,
             zone,
             leader,
+            voters,
         })
     }
 
@@ -115,6 +121,7 @@ mod tests {
             address: text.to_owned(),
             zone: "z".to_owned(),
             leader: Some((7.into(), "l".to_owned())),
+            voters: None,
         }
     }
 
@@ -127,9 +134,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_round_trips_and_damage_causes_no_panic(number: u64, text in "\\PC{0,40}", at: prop::sample::Index, byte: u8) {
-            let mut bytes = sample(number, &text).encode().to_vec();
-            prop_assert_eq!(Introduction::decode(&bytes), Ok(sample(number, &text)));
+        fn it_round_trips_and_damage_causes_no_panic(number: u64, voters: Option<u8>, text in "\\PC{0,40}", at: prop::sample::Index, byte: u8) {
+            let introduction = Introduction { voters, ..sample(number, &text) };
+            let mut bytes = introduction.encode().to_vec();
+            prop_assert_eq!(Introduction::decode(&bytes), Ok(introduction));
             let at = at.index(bytes.len());
             prop_assert!(Introduction::decode(&bytes[..at]).is_err());
             bytes[at] = byte;

@@ -6,8 +6,8 @@ use std::time::Duration;
 use quorate_core::NodeId;
 use tokio::time::Instant;
 
-use super::Board;
 use super::autopilot::{Condition, Member, Planner};
+use super::{Board, agreement};
 use crate::engine::{AdminRequest, Overview};
 use crate::types::entry::{Index, Term};
 use crate::types::membership::{Change, Report};
@@ -34,6 +34,8 @@ struct Timers {
     fails: Option<Instant>,
     is_silent: Option<Instant>,
     backlog: Option<Backlog>,
+    /// When it first failed after it was last stable. A short recovery does not reset this.
+    is_unstable: Option<Instant>,
 }
 
 /// The progress of a member that has not caught up.
@@ -92,6 +94,11 @@ impl Leader {
             ] {
                 *since = holds.then(|| since.unwrap_or(now));
             }
+            if fails {
+                timers.is_unstable.get_or_insert(now);
+            } else if timers.keeps_up.is_some_and(|since| now - since >= window) {
+                timers.is_unstable = None;
+            }
         }
     }
 
@@ -143,13 +150,15 @@ impl Leader {
         }
         let members =
             Vec::from_iter(members.keys().map(|node| self.member(*node, id, &settings, report, board)));
-        let planner = Planner { leader: id, target: settings.voters.unwrap_or(seed.size), members: &members };
+        let planner =
+            Planner { leader: id, target: self.target(id, seed, &members, board), members: &members };
         if seed.autopilot.is_none() {
             board.settled = members.iter().map(|member| member.id).collect();
         } else if !report.configuration.is_joint() {
             board.settled = planner.settled().collect();
             steps.extend(planner.steps().into_iter().filter(|step| match step {
-                (_, Reason::Zones | Reason::Priority | Reason::TooManyVoters) => self.counted.is_empty(),
+                (Action::Demote(voter), Reason::TooManyVoters) => self.may_demote(*voter, &members),
+                (_, Reason::Zones | Reason::Priority) => self.counted.is_empty(),
                 (Action::Swap { voter, .. }, _) => !self.counted.contains(voter),
                 _ => true,
             }));
@@ -161,6 +170,28 @@ impl Leader {
             _ => since.elapsed() < settings.stable_after,
         });
         steps.into_iter().find(|(action, _)| self.held.iter().all(|(held, _)| held != action))
+    }
+
+    /// The number of voters to keep. A dead member has no say.
+    fn target(&self, leader: NodeId, seed: &Seed, members: &[Member], board: &Board) -> usize {
+        let wanted = |member: &Member| {
+            let (heard_at, theirs) = board.heard.get(&member.id)?;
+            // A member that runs may have restarted with other settings since an earlier term.
+            let is_current =
+                heard_at.elapsed() <= 2 * seed.interval || member.condition <= Condition::Failing;
+            is_current.then(|| agreement::wanted_voters(theirs, seed))
+        };
+        let others = members.iter().filter(|it| it.id != leader && it.condition != Condition::Dead);
+        let voters = members.iter().filter(|it| it.is_voter).count();
+        agreement::target(voters, seed.voters(), others.map(wanted))
+    }
+
+    /// Whether a surplus voter can lose its vote without invalidating the answer to a recent stop check.
+    fn may_demote(&self, voter: NodeId, members: &[Member]) -> bool {
+        let is_failing = members.iter().any(|it| it.id == voter && it.condition <= Condition::Failing);
+        // Neither of two voters is ever told that it may stop.
+        let are_two = members.iter().filter(|it| it.is_voter).count() == 2;
+        self.counted.is_empty() || are_two || (is_failing && !self.counted.contains(&voter))
     }
 
     /// Lets the other steps go first for a while.
@@ -176,12 +207,13 @@ impl Leader {
         report: &Report,
         board: &Board,
     ) -> Member {
-        let Timers { keeps_up, fails, is_silent, .. } = self.timers.get(&id).copied().unwrap_or_default();
+        let Timers { keeps_up, fails, is_silent, is_unstable, .. } =
+            self.timers.get(&id).copied().unwrap_or_default();
         let lasts =
             |since: Option<Instant>, time: Duration| since.is_some_and(|since| since.elapsed() >= time);
         let condition = match fails {
             _ if lasts(is_silent, settings.remove_after) => Condition::Dead,
-            _ if lasts(fails, settings.stable_after) => Condition::Unavailable,
+            Some(_) if lasts(is_unstable, settings.stable_after) => Condition::Unavailable,
             Some(_) => Condition::Failing,
             None if lasts(keeps_up, settings.stable_after) => Condition::Stable,
             None => Condition::Recovering,

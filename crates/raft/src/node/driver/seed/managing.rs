@@ -20,6 +20,7 @@ impl Task {
         loop {
             let overview = self.overview().await?;
             self.update_contacts(&overview, &mut contacts);
+            self.update_disagreements(&overview);
             if overview.status.last.index > 0 {
                 self.update_foreign(&overview, &mut foreign);
             }

@@ -1,4 +1,4 @@
-//! The bytes of the introductions that release 0.1.3 sends. A change needs a new format version.
+//! The bytes of the introductions that releases send. A change needs a new format version.
 
 use quorate_core::NodeId;
 
@@ -29,6 +29,7 @@ fn each_flag_and_field_is_frozen() {
             (Introduction { has_seen_cluster: true, ..empty() }, &format!("01 {zeros}")),
             (Introduction { wants_to_join: true, ..empty() }, &format!("02 {zeros}")),
             (Introduction { settles_caller: true, ..empty() }, &format!("08 {zeros}")),
+            (Introduction { voters: Some(5), ..empty() }, &format!("10 {zeros} 05")),
             (member, "04 03 04 0500000000000000 0600000000000000 0700000000000000 0100 61 0100 7a 0100 6c"),
         ],
     );
