@@ -6,7 +6,7 @@ use quorate_core::InvalidConfig;
 use quorate_raft::storage::Storage;
 
 use super::directory::{Directory, Kind, Marker};
-use super::node::blocking;
+use super::node::{Resources, blocking};
 use super::registry::{Slot, Terms};
 use super::{Cluster, Error, Handle};
 
@@ -14,18 +14,24 @@ impl Cluster {
     /// Takes a name, and returns whether the service may form. `is_stored` says whether it has data here.
     pub(super) async fn admit<'a>(
         &'a self,
-        directory: &Directory,
+        resources: &Resources,
         name: &'a str,
         kind: Kind,
         is_stored: bool,
     ) -> Result<(Slot<'a>, bool), Error> {
+        let directory = &resources.directory;
         let markers =
             directory.markers().map_err(|error| Error::start(format!("the service `{name}`"), error))?;
         let is_listed = |names: &[String]| names.iter().any(|listed| listed == name);
         let (is_added, is_removed) = (is_listed(&self.config.adding), is_listed(&self.config.removing));
         let is_new = !is_stored && !markers.iter().any(|marker| marker.service == name);
+        let guessable_secret = self.config.guessable_secret();
+        let is_new_node = !is_stored && markers.is_empty() && directory.filled_groups().is_empty();
         let doubt = match is_new {
             false => (!is_stored).then_some(LOST),
+            // An empty node may still join an existing cluster that has this secret.
+            true if is_new_node && guessable_secret.is_some() => guessable_secret,
+            true if !is_added && directory.was_deleted(name) => Some(DELETED),
             // A first start may have ended after a later service had formed.
             true if is_added || directory.is_pending(name) => None,
             true => self.has_unclaimed_data(directory, &markers).then_some(UNCLAIMED),
@@ -33,6 +39,10 @@ impl Cluster {
         let is_added = is_added && is_new && !self.config.await_restore;
         let slot = self.registry.claim(name, Terms { kind, doubt, is_added, is_removed })?;
         markers.iter().try_for_each(|marker| check_against(marker, name, kind))?;
+        self.registry.name_services_on(&resources.transport);
+        if let Some(warning) = guessable_secret.filter(|_| doubt != guessable_secret) {
+            tracing::warn!(service = name, "{warning}");
+        }
         match doubt {
             Some(doubt) => tracing::warn!(service = name, "{doubt}"),
             None if is_new => directory.set_pending(name).map_err(|error| slot.failed(error))?,
@@ -85,3 +95,5 @@ const LOST: &str = "it has lost its data on this node, so it joins its peers but
                     restore a backup, or accept the loss: delete its `.joined` file on each node, and list it in `adding`";
 const UNCLAIMED: &str = "it forms no new service, because the directory has data that no service has claimed; check its name and the \
                          --service of a restore, or list it in `adding`";
+const DELETED: &str = "this process has deleted its data, so it joins its peers but does not start empty; if they have none \
+                       either, restore a backup, or list it in `adding`";

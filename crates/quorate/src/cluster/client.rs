@@ -8,7 +8,7 @@ use quorate_transport::Transport;
 
 use super::config::{check_seed, group_of};
 use super::error::BoxError;
-use super::settings::variable;
+use super::settings::Variables;
 use super::{Config, Error};
 
 /// Reaches a [`Cluster`](super::Cluster)'s services from a process that is no node. It connects on first use.
@@ -34,6 +34,11 @@ impl Client {
         let config = Config::new(name, "", seed, secret);
         let cluster = config.cluster_id()?;
         check_seed(&config.seed)?;
+        if config.guessable_secret().is_some() {
+            tracing::warn!(
+                "the client's secret is a path or an unexpanded variable; name a file in QUORATE_CLIENT_SECRET_FILE"
+            );
+        }
         let tls = Tls::with_secret(&config.secrets()?).map_err(|error| Error::start("TLS", error))?;
         let endpoint =
             Endpoint::client_tls(cluster, &tls).map_err(|error| Error::start("the endpoint", error))?;
@@ -41,14 +46,16 @@ impl Client {
     }
 
     /// Reads `QUORATE_CLUSTER_NAME`, `QUORATE_SEED_ADDRESS`, and `QUORATE_CLIENT_SECRET` or else `QUORATE_SECRET`.
+    /// `QUORATE_CLIENT_SECRET_FILE` and `QUORATE_SECRET_FILE` name files with those secrets.
     ///
     /// # Errors
     ///
-    /// As for [`new`](Self::new).
+    /// As for [`new`](Self::new), or [`Error::File`] if the secret's file cannot be read.
     pub fn from_env() -> Result<Self, Error> {
-        let secret = variable("client_secret")?;
-        let secret = if secret.is_empty() { variable("secret")? } else { secret };
-        Self::new(variable("name")?, variable("seed")?, secret)
+        let variables = Variables::from_env();
+        let secret = variables.value("client_secret")?;
+        let secret = if secret.is_empty() { variables.value("secret")? } else { secret };
+        Self::new(variables.value("name")?, variables.value("seed")?, secret)
     }
 
     /// Uses a transport of your own, whose node ID no other process has.
@@ -67,7 +74,8 @@ impl Client {
         self.raft::<quorate_kv::Store>(name).map(Into::into)
     }
 
-    /// The state machine with this name. If the nodes have none, its calls fail after their timeout.
+    /// The state machine with this name. If the nodes have none, its calls fail after their timeout, with an error that lists
+    /// a node's services.
     ///
     /// # Errors
     ///

@@ -64,12 +64,19 @@ pub struct Config {
     pub node: Option<NodeId>,
     /// The address for the [HTTP routes](super#routes), which need the feature `cluster-http`. Default none.
     pub http: Option<String>,
-    /// How long [`run`](super::Cluster::run) waits after SIGTERM until it is safe to stop: at most a day. Keep it 10 s below the
-    /// time after which the supervisor kills the process. Default 20 s.
+    /// How long a stop waits for the application to drain and then until it is safe to stop: at most a day. Keep this plus
+    /// `stop_delay` 10 s below the time after which the supervisor kills the process. Default 20 s.
     pub stop_timeout: Duration,
+    /// How long the application keeps accepting requests after SIGTERM while `/ready` fails, so that a load balancer notices
+    /// first: at most a day. `stop_timeout` starts after it. Default 0 s.
+    pub stop_delay: Duration,
+    /// The longest usual round trip between two nodes: at most 1 s. Raft's timeouts follow from it, so a higher value also
+    /// makes a failover slower. An election starts after 10 to 20 round trips. Default 30 ms, and a lower value changes nothing.
+    #[doc(alias("RTT", "latency", "election timeout"))]
+    pub round_trip: Duration,
     /// The cache of each key-value store, in bytes: at least 1 MiB. Default 256 MiB.
     pub cache_bytes: usize,
-    /// Changes the settings of each Raft group, such as the timeouts for a slow network. It cannot be loaded.
+    /// Changes the settings of each Raft group, after `round_trip` has been applied. It cannot be loaded.
     pub tune: fn(&mut quorate_raft::Config),
 }
 
@@ -98,6 +105,8 @@ impl Config {
             node: None,
             http: None,
             stop_timeout: Duration::from_secs(20),
+            stop_delay: Duration::ZERO,
+            round_trip: DEFAULT_ROUND_TRIP,
             cache_bytes: 256 << 20,
             tune: |_| {},
         }
@@ -166,6 +175,7 @@ impl Config {
         (seed.zone, seed.may_bootstrap) = (self.zone.clone(), self.may_bootstrap && !self.await_restore);
         let mut config = quorate_raft::Config::new(node).group(group).seed(seed);
         config.quarantine = true;
+        scale_timeouts(&mut config, self.round_trip);
         (self.tune)(&mut config);
         config
     }
@@ -193,8 +203,15 @@ impl Config {
                 group_of(name).map_err(|error| InvalidConfig::new(field, name, error.allowed()))?;
             }
         }
-        let is_bounded = self.stop_timeout <= Duration::from_secs(24 * 3600);
-        InvalidConfig::require(is_bounded, "stop_timeout", self.stop_timeout, "at most a day")?;
+        for (field, time) in [("stop_timeout", self.stop_timeout), ("stop_delay", self.stop_delay)] {
+            InvalidConfig::require(time <= Duration::from_secs(24 * 3600), field, time, "at most a day")?;
+        }
+        InvalidConfig::require(
+            self.round_trip <= Duration::from_secs(1),
+            "round_trip",
+            self.round_trip,
+            "at most 1s",
+        )?;
         InvalidConfig::require(
             self.cache_bytes >= 1 << 20,
             "cache_bytes",
@@ -236,8 +253,27 @@ impl fmt::Debug for Config {
             .field("node", &self.node)
             .field("http", &self.http)
             .field("stop_timeout", &self.stop_timeout)
+            .field("stop_delay", &self.stop_delay)
+            .field("round_trip", &self.round_trip)
             .field("cache_bytes", &self.cache_bytes)
             .finish_non_exhaustive()
+    }
+}
+
+/// Raises each of Raft's default timeouts that is too short for this round trip.
+fn scale_timeouts(config: &mut quorate_raft::Config, round_trip: Duration) {
+    let raise = |time: &mut Duration, round_trips: u32| *time = (*time).max(round_trip * round_trips);
+    raise(&mut config.heartbeat_interval, 2);
+    raise(&mut config.election_timeout_min, 10);
+    raise(&mut config.election_timeout_max, 20);
+    raise(&mut config.disk_stall_max, 40);
+    // A call must outlast an election that needs a second round.
+    raise(&mut config.proposal_timeout, 60);
+    raise(&mut config.read_timeout, 60);
+    let Some(seed) = &mut config.seed else { return };
+    raise(&mut seed.interval, 4);
+    if let Some(autopilot) = &mut seed.autopilot {
+        raise(&mut autopilot.stable_after, 60);
     }
 }
 
@@ -273,3 +309,6 @@ pub(super) fn group_of(service: &str) -> Result<u64, InvalidConfig> {
     )?;
     Ok(NodeId::from_name(service).get())
 }
+
+/// The longest round trip that Raft's default timeouts suit.
+const DEFAULT_ROUND_TRIP: Duration = Duration::from_millis(30);

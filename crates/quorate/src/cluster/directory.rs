@@ -3,9 +3,11 @@
 //! The empty file `NAME.KIND.joined` records that a service has had data here. It outlasts the loss of that data. Until
 //! then, `NAME.pending` records that the service was allowed to start empty.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 
 use quorate_core::{ClusterId, NodeId};
 use quorate_raft::Log;
@@ -20,6 +22,8 @@ pub(super) struct Directory {
     pub(super) node: NodeId,
     /// The groups that had entries when it was opened. A group that waits for its peers has none.
     filled_groups: Vec<u64>,
+    /// The services whose data this process has deleted.
+    deleted: Mutex<BTreeSet<String>>,
 }
 
 /// What a service is, and where it keeps its data.
@@ -66,7 +70,7 @@ impl Directory {
             filled_groups.extend(replica.is_none_or(|replica| replica.last.index > 0).then_some(group));
         }
         filled_groups.sort_unstable();
-        Ok(Self { node: identify(&path, &log, node)?, path, log, filled_groups })
+        Ok(Self { node: identify(&path, &log, node)?, path, log, filled_groups, deleted: Mutex::default() })
     }
 
     /// The groups that had entries when it was opened, and were not deleted since.
@@ -98,7 +102,23 @@ impl Directory {
         if self.path.join(ID_FILE).exists() { Ok(()) } else { write_id(&self.path, self.node) }
     }
 
+    /// Whether a recovery or restore has made this node the group's only voter, and no other node has got a vote since.
+    pub(super) fn has_only_recovered_copy(&self, group: u64) -> bool {
+        // A log that cannot be read must be deletable, or it would never heal.
+        self.filled_groups().contains(&group)
+            && Replica::read(self.log.group(group), false)
+                .is_ok_and(|it| it.is_only_copy() && it.is_successor())
+    }
+
+    pub(super) fn was_deleted(&self, service: &str) -> bool {
+        self.deleted.lock().unwrap_or_else(PoisonError::into_inner).contains(service)
+    }
+
     pub(super) fn delete(&self, service: &str) -> Result<(), BoxError> {
+        let group = group_of(service)?;
+        if self.filled_groups().contains(&group) {
+            self.deleted.lock().unwrap_or_else(PoisonError::into_inner).insert(service.to_owned());
+        }
         let is_own = |name: &String| {
             let rest = name.strip_prefix(service).filter(|rest| rest.starts_with('.'));
             rest.is_some_and(|rest| {
@@ -110,7 +130,6 @@ impl Directory {
         };
         let files = names(&self.path)?.into_iter().filter(is_own).map(|name| self.path.join(name));
         files.filter(|file| !file.is_dir()).try_for_each(fs::remove_file)?;
-        let group = group_of(service)?;
         if self.log.groups().contains(&group) {
             self.log.remove_group(group)?;
         }

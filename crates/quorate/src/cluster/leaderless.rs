@@ -51,7 +51,7 @@ impl Cluster {
         let (storage, has_data) =
             opened.map_err(|error| Error::start(format!("the service `{name}`"), error))?;
         let (was_damaged, await_restore) = (damaged.exists(), self.config.await_restore);
-        let (slot, may_form) = self.admit(&shared.directory, name, Kind::QUORUM, has_data).await?;
+        let (slot, may_form) = self.admit(&shared, name, Kind::QUORUM, has_data).await?;
         let is_marked = shared
             .directory
             .markers()

@@ -8,9 +8,12 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all, try_join_all};
 use quorate_core::InvalidConfig;
 use quorate_driver::handle::{Replicated, Stop, Unhealthy, UnsafeToStop};
-use quorate_raft::client::Server;
+use quorate_raft::client::{Server, ServiceNames};
+use quorate_raft::{Node, StateMachine};
+use quorate_transport::Transport;
 
 use super::Error;
+use super::agreement::{Disagreement, Group};
 use super::config::group_of;
 use super::directory::Kind;
 use super::error::BoxError;
@@ -82,12 +85,44 @@ pub(super) struct Registry(Mutex<State>);
 struct State {
     entries: BTreeMap<String, Entry>,
     is_closed: bool,
+    /// Tells a client that has a wrong name which services there are.
+    names: Option<ServiceNames>,
+}
+
+impl State {
+    fn publish_names(&self) {
+        let Some(names) = &self.names else { return };
+        let quoted = Vec::from_iter(self.entries.keys().map(|name| format!("`{name}`")));
+        names.set(format!("its services are {}", quoted.join(", ")));
+    }
+
+    /// Adds the likely cause to the problem of a service that has not formed, although others on this node have.
+    fn explain(&self, entry: &Entry, problem: &str) -> String {
+        if entry.has_data() {
+            return problem.to_owned();
+        }
+        let is_unannounced = entry.counts() && self.entries.values().any(Entry::has_data);
+        match entry.terms.doubt {
+            Some(doubt) => format!("{problem} ({doubt})"),
+            None if is_unannounced => format!("{problem} ({NOT_IN_ADDING})"),
+            None => problem.to_owned(),
+        }
+    }
+
+    fn health(&self, entry: &Entry) -> Result<(), Unhealthy> {
+        match entry.service.as_ref().map_or(Err(Unhealthy::new(STARTING)), |it| it.health()) {
+            Err(why) if !why.is_stopped() => Err(Unhealthy::new(self.explain(entry, &why.to_string()))),
+            health => health,
+        }
+    }
 }
 
 #[derive(Clone)]
 struct Entry {
     /// `None` while it starts.
     service: Option<Arc<dyn Service>>,
+    /// Its Raft node, if it has exactly one.
+    group: Option<Arc<dyn Group>>,
     terms: Terms,
     /// Whether the directory has been told that it has data.
     is_marked: bool,
@@ -112,28 +147,13 @@ impl Entry {
     fn counts(&self) -> bool {
         !self.terms.is_removed && (!self.terms.is_added || self.has_data())
     }
-
-    fn health(&self) -> Result<(), Unhealthy> {
-        let health = self.service.as_ref().map_or(Err(Unhealthy::new("it is starting")), |it| it.health());
-        match (health, self.terms.doubt) {
-            (Err(why), Some(doubt)) if !why.is_stopped() && !self.has_data() => {
-                Err(Unhealthy::new(format!("{why} ({doubt})")))
-            }
-            (health, _) => health,
-        }
-    }
-
-    async fn reserve_stop(&self, name: &str, time: Duration) -> Result<(), UnsafeToStop> {
-        let refusal = |reason: &str| UnsafeToStop::new(format!("{name}: {reason}"));
-        let service = self.service.as_ref().ok_or_else(|| refusal("it is starting"))?;
-        service.reserve_stop(time).await.map_err(|why| refusal(why.reason()))
-    }
 }
 
 /// The name of a service that is starting. Dropping it frees the name.
 pub(super) struct Slot<'a> {
     registry: &'a Registry,
     name: &'a str,
+    group: Option<Arc<dyn Group>>,
 }
 
 impl Registry {
@@ -141,8 +161,23 @@ impl Registry {
         let (hash, mut state) = (group_of(name)?, self.lock());
         let is_free = state.entries.keys().all(|other| group_of(other) != Ok(hash));
         InvalidConfig::require(is_free, "service", name, "a name that no other service of this node has")?;
-        state.entries.insert(name.to_owned(), Entry { service: None, terms, is_marked: false });
-        Ok(Slot { registry: self, name })
+        state.entries.insert(name.to_owned(), Entry { service: None, group: None, terms, is_marked: false });
+        Ok(Slot { registry: self, name, group: None })
+    }
+
+    /// Has the transport's answer to a client of an unknown service list the services.
+    pub(super) fn name_services_on(&self, transport: &Arc<dyn Transport>) {
+        let mut state = self.lock();
+        if state.names.is_none() && !state.is_closed {
+            // If the protocol is taken, a service that needs it reports that.
+            state.names = ServiceNames::new(Arc::clone(transport)).ok();
+        }
+        state.publish_names();
+    }
+
+    /// The Raft nodes of the services that count.
+    pub(super) fn groups(&self) -> Vec<Arc<dyn Group>> {
+        self.counted().into_iter().filter_map(|(_, entry)| entry.group).collect()
     }
 
     pub(super) fn kinds(&self) -> BTreeMap<String, Kind> {
@@ -162,9 +197,12 @@ impl Registry {
     }
 
     pub(super) fn status(&self) -> Status {
-        let status =
-            |(name, entry): (&String, &Entry)| ServiceStatus { name: name.clone(), health: entry.health() };
-        Status { services: self.lock().entries.iter().map(status).collect() }
+        let state = self.lock();
+        let status = |(name, entry): (&String, &Entry)| ServiceStatus {
+            name: name.clone(),
+            health: state.health(entry),
+        };
+        Status { services: state.entries.iter().map(status).collect() }
     }
 
     #[cfg(feature = "cluster-http")]
@@ -180,8 +218,9 @@ impl Registry {
         if entries.is_empty() {
             return Err(Unhealthy::new(NO_SERVICE));
         }
-        let problems =
-            Vec::from_iter(entries.iter().filter_map(|(name, entry)| Some((name, entry.health().err()?))));
+        let problems = Vec::from_iter(
+            entries.iter().filter_map(|(name, entry)| Some((name, self.lock().health(entry).err()?))),
+        );
         let text = Vec::from_iter(problems.iter().map(|(name, why)| format!("{name}: {why}"))).join("; ");
         match problems.iter().map(|(_, why)| why.is_stopped()).max() {
             None => Ok(()),
@@ -198,13 +237,25 @@ impl Registry {
         }
         // A refusal should leave no reservation in an earlier service.
         if time.is_zero() || entries.len() > 1 {
-            try_join_all(entries.iter().map(|(name, entry)| entry.reserve_stop(name, Duration::ZERO)))
+            try_join_all(entries.iter().map(|(name, entry)| self.reserve(name, entry, Duration::ZERO)))
                 .await?;
         }
         for (name, entry) in entries.iter().filter(|_| !time.is_zero()) {
-            entry.reserve_stop(name, time).await?;
+            self.reserve(name, entry, time).await?;
         }
         Ok(())
+    }
+
+    async fn reserve(&self, name: &str, entry: &Entry, time: Duration) -> Result<(), UnsafeToStop> {
+        let answer = match &entry.service {
+            Some(service) => service.reserve_stop(time).await,
+            None => Err(UnsafeToStop::new(STARTING)),
+        };
+        let Err(refusal) = answer else { return Ok(()) };
+        let mut reasons = vec![self.lock().explain(entry, refusal.reason())];
+        let disagreements = entry.group.iter().flat_map(|group| group.disagreements());
+        reasons.extend(disagreements.map(|size| Disagreement::from(size).to_string()));
+        Err(UnsafeToStop::new(format!("{name}: {}", reasons.join("; "))))
     }
 
     /// Shuts all services down, admits no further one, and returns their reasons.
@@ -213,7 +264,7 @@ impl Registry {
         let entries = self.lock().entries.clone();
         let stop = async |(name, entry): (String, Entry)| Some((name, entry.service?.shutdown().await));
         let stops = join_all(entries.into_iter().map(stop)).await;
-        self.lock().entries.clear();
+        *self.lock() = State { is_closed: true, ..State::default() };
         stops.into_iter().flatten().collect()
     }
 
@@ -232,6 +283,12 @@ impl Registry {
 }
 
 impl Slot<'_> {
+    /// Names the service's Raft node, whose members are compared and whose vote is handed over before a stop.
+    pub(super) fn with_group(mut self, node: &Node<impl StateMachine>) -> Self {
+        self.group = Some(Arc::new(node.clone()));
+        self
+    }
+
     /// Records the started service, or stops it again if the node has stopped meanwhile.
     pub(super) async fn fill<H: Replicated + 'static>(
         self,
@@ -241,9 +298,10 @@ impl Slot<'_> {
     ) -> Result<(), Error> {
         let service: Arc<dyn Service> = Arc::new(Running { handle, has_data, _server: server });
         {
-            let State { entries, is_closed } = &mut *self.registry.lock();
+            let State { entries, is_closed, .. } = &mut *self.registry.lock();
             if let Some(entry) = entries.get_mut(self.name).filter(|_| !*is_closed) {
                 entry.service = Some(service);
+                entry.group = self.group.clone();
                 return Ok(());
             }
         }
@@ -257,8 +315,12 @@ impl Slot<'_> {
 
 impl Drop for Slot<'_> {
     fn drop(&mut self) {
-        self.registry.lock().entries.retain(|name, entry| entry.service.is_some() || name != self.name);
+        let mut state = self.registry.lock();
+        state.entries.retain(|name, entry| entry.service.is_some() || name != self.name);
+        state.publish_names();
     }
 }
 
 const NO_SERVICE: &str = "no service has been started, except for those in `adding` and `removing`";
+const STARTING: &str = "it is starting";
+const NOT_IN_ADDING: &str = "if an upgrade adds this service, list it in `adding` until all nodes run it";

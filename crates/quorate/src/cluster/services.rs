@@ -35,7 +35,10 @@ impl Cluster {
         let (log, server) = (shared.directory.log.group(config.group), ServerConfig::default().with_admin());
         let member = Member::start_with(config, log, Arc::clone(&shared.transport), store, server).await;
         let member = member.map_err(|error| slot.failed(error))?;
-        slot.fill(member.clone(), None, |member| has_data(member.node())).await.map(|()| member)
+        slot.with_group(member.node())
+            .fill(member.clone(), None, |member| has_data(member.node()))
+            .await
+            .map(|()| member)
     }
 
     /// Starts a Raft node with your state machine, which must have a [strict schema](Schema::strict), and serves its clients.
@@ -51,7 +54,7 @@ impl Cluster {
         let node = node.map_err(|error| slot.failed(error))?;
         let server =
             Server::start(&node, ServerConfig::default().with_admin()).map_err(|error| slot.failed(error))?;
-        slot.fill(node.clone(), Some(server), has_data).await.map(|()| node)
+        slot.with_group(&node).fill(node.clone(), Some(server), has_data).await.map(|()| node)
     }
 
     /// Starts the node's sharded service, whose schema must be strict. Each range has three replicas, or `size` if that is less.
@@ -85,8 +88,10 @@ impl Cluster {
         let mut config = quorate_sharded::Config::new(self.node_id(), quorate_raft::Seed::default());
         config.raft = self.config.raft(self.node_id(), 0);
         if let Some(seed) = &mut config.raft.seed {
-            // The service has an autopilot of its own.
-            seed.autopilot.take_if(|autopilot| *autopilot == Default::default());
+            // The service has an autopilot of its own, unless `tune` has changed this one.
+            let untuned = super::Config { tune: |_| {}, ..self.config.clone() }.raft(self.node_id(), 0);
+            seed.autopilot
+                .take_if(|autopilot| Some(*autopilot) == untuned.seed.and_then(|seed| seed.autopilot));
         }
         config.call_timeout = config.call_timeout.max(config.raft.election_timeout_max.saturating_mul(5));
         config.down_after = config.down_after.max(config.call_timeout);
@@ -96,7 +101,7 @@ impl Cluster {
         let (shared, kind) =
             (self.resources().await?, Kind { name: Kind::SHARDED, group: Some(config.first_group) });
         let stored = shared.directory.filled_groups().into_iter().filter(|group| kind.owns(*group)).count();
-        let (slot, may_form) = self.admit(&shared.directory, name, kind, stored > 0).await?;
+        let (slot, may_form) = self.admit(&shared, name, kind, stored > 0).await?;
         if let Some(seed) = &mut config.raft.seed {
             // It is restored while it runs.
             seed.may_bootstrap = (seed.may_bootstrap && may_form) || config.await_restore;
@@ -131,11 +136,17 @@ impl Cluster {
         let server = server.map_err(|error| slot.failed(error))?;
         let admin = Server::admin_only(server.raft()).map_err(|error| slot.failed(error))?;
         let discovery = Discovery::new(server.client());
-        slot.fill(server, Some(admin), |server| has_data(server.raft())).await.map(|()| discovery)
+        slot.with_group(server.raft())
+            .fill(server, Some(admin), |server| has_data(server.raft()))
+            .await
+            .map(|()| discovery)
     }
 
     /// **Deletes** this node's data of a service that the program no longer starts, unless that is the sharded one. It does nothing if
     /// there is none, so the call can stay in a program that never starts that service. Make it before the services start.
+    ///
+    /// After a recovery, use `quorate-admin delete-service` instead. If this process starts the service after it has deleted
+    /// data, the service joins its peers but does not start empty, unless it is in [`adding`](super::Config::adding).
     ///
     /// # Cancel safety
     ///
@@ -143,12 +154,21 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// [`Error::Config`] for a name that is invalid or in use, or [`Error::Start`] if the disk fails.
+    /// [`Error::Config`] for a name that is invalid or in use, or [`Error::Start`] if the disk fails. `Error::Config`
+    /// also if a recovery or restore has left the only copy on this node, unless the name is in [`removing`](super::Config::removing).
     pub async fn delete_service(&self, name: &str) -> Result<(), Error> {
         let (shared, service) = (self.resources().await?, name.to_owned());
         let kind = Kind { name: "delete_service", group: None };
         let _slot =
             self.registry.claim(name, Terms { kind, doubt: None, is_added: false, is_removed: false })?;
+        let (group, resources) = (group_of(name)?, Arc::clone(&shared));
+        let is_only_copy = blocking(move || resources.directory.has_only_recovered_copy(group)).await?;
+        InvalidConfig::require(
+            !is_only_copy || self.config.removing.contains(&service),
+            "service",
+            name,
+            "another, because a recovery or restore has left its only copy on this node; to lose that data, list it in `removing`",
+        )?;
         let deleted = blocking(move || shared.directory.delete(&service)).await?;
         deleted.map_err(|error| Error::start(format!("the deletion of the service `{name}`"), error))
     }
@@ -161,7 +181,7 @@ impl Cluster {
         let (group, shared) = (group_of(name)?, self.resources().await?);
         let (kind, is_stored) =
             (Kind { name: kind, group: Some(group) }, shared.directory.filled_groups().contains(&group));
-        let (slot, may_form) = self.admit(&shared.directory, name, kind, is_stored).await?;
+        let (slot, may_form) = self.admit(&shared, name, kind, is_stored).await?;
         let mut config = self.config.raft(self.node_id(), group);
         config.seed.iter_mut().for_each(|seed| seed.may_bootstrap &= may_form);
         Ok((slot, shared, config))

@@ -1,18 +1,22 @@
 //! Loads a [`Config`]. Each source gives its values as text, so that all are read by the same rules.
 
+mod variables;
+
 use std::collections::BTreeMap;
-use std::env::{self, VarError};
+use std::io::Read;
 use std::path::Path;
 
 use quorate_core::InvalidConfig;
 use serde::{Deserialize, Deserializer};
 use toml::Value;
 
+pub(super) use self::variables::Variables;
+use self::variables::is_secret;
 use super::error::BoxError;
-use super::{Config, Error};
+use super::{Config, Error, secrets};
 
 /// Each field with its environment variable. The first three variables are also those of `quorate-admin`.
-const VARIABLES: [(&str, &str); 17] = [
+const VARIABLES: [(&str, &str); 19] = [
     ("name", "QUORATE_CLUSTER_NAME"),
     ("seed", "QUORATE_SEED_ADDRESS"),
     ("secret", "QUORATE_SECRET"),
@@ -29,15 +33,20 @@ const VARIABLES: [(&str, &str); 17] = [
     ("node", "QUORATE_NODE"),
     ("http", "QUORATE_HTTP"),
     ("stop_timeout", "QUORATE_STOP_TIMEOUT"),
+    ("stop_delay", "QUORATE_STOP_DELAY"),
+    ("round_trip", "QUORATE_ROUND_TRIP"),
     ("cache_bytes", "QUORATE_CACHE_BYTES"),
 ];
 
 impl Config {
     /// Reads the [environment variables](super#settings). Loading does not check the ranges; a start does.
     ///
+    /// `QUORATE_SECRET_FILE` and `QUORATE_CLIENT_SECRET_FILE` name files with the secrets. A variable that starts with
+    /// `QUORATE_` and is not a setting is logged as a warning.
+    ///
     /// # Errors
     ///
-    /// [`Error::Config`] names a field whose value has the wrong form.
+    /// [`Error::Config`] names a field whose value has the wrong form. [`Error::File`] if a secret's file cannot be read.
     pub fn from_env() -> Result<Self, Error> {
         Self::empty().with_env()
     }
@@ -48,13 +57,15 @@ impl Config {
     ///
     /// As for [`from_env`](Self::from_env).
     pub fn with_env(mut self) -> Result<Self, Error> {
+        let variables = Variables::from_env();
         for (field, _) in VARIABLES {
-            self.set(field, &variable(field)?)?;
+            self.set(field, &variables.value(field)?)?;
         }
         Ok(self)
     }
 
-    /// Reads a TOML file in UTF-8 or UTF-16. A relative `directory` starts at the file's folder.
+    /// Reads a TOML file in UTF-8 or UTF-16. The fields `secret_file` and `client_secret_file` name files with the secrets.
+    /// A relative path starts at the TOML file's folder.
     ///
     /// # Errors
     ///
@@ -62,8 +73,9 @@ impl Config {
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self, Error> {
         let path = path.as_ref();
         let table = read(path).map_err(|source| Error::File { path: path.to_owned(), source })?;
-        let mut config = Self::from_table(table)?;
-        if let Some(folder) = path.parent().filter(|_| !config.directory.as_os_str().is_empty()) {
+        let folder = path.parent().unwrap_or(Path::new(""));
+        let mut config = Self::from_table(with_secret_files(table, folder)?)?;
+        if !config.directory.as_os_str().is_empty() {
             config.directory = folder.join(&config.directory);
         }
         Ok(config)
@@ -102,6 +114,9 @@ impl Config {
     fn set(&mut self, field: &'static str, text: &str) -> Result<(), InvalidConfig> {
         let text = trim(text);
         let invalid = |allowed| InvalidConfig::new(field, text, allowed);
+        let time = || {
+            humantime::parse_duration(text).map_err(|_| invalid("a time with a unit, such as 20s or 80ms"))
+        };
         match field {
             _ if text.is_empty() => {}
             "name" => self.name = text.to_owned(),
@@ -123,10 +138,9 @@ impl Config {
                 )
             }
             "http" => self.http = Some(text.to_owned()),
-            "stop_timeout" => {
-                self.stop_timeout =
-                    humantime::parse_duration(text).map_err(|_| invalid("a time with a unit, such as 20s"))?
-            }
+            "stop_timeout" => self.stop_timeout = time()?,
+            "stop_delay" => self.stop_delay = time()?,
+            "round_trip" => self.round_trip = time()?,
             "cache_bytes" => {
                 self.cache_bytes = text.parse().map_err(|_| invalid("a number of bytes, without a unit"))?
             }
@@ -141,14 +155,38 @@ impl<'de> Deserialize<'de> for Config {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let fields = BTreeMap::<String, Option<Value>>::deserialize(deserializer)?;
         let table = fields.into_iter().map(|(field, value)| (field, value.unwrap_or_else(|| "".into())));
-        Self::from_table(table.collect()).map_err(serde::de::Error::custom)
+        let table = with_secret_files(table.collect(), Path::new("")).map_err(serde::de::Error::custom)?;
+        Self::from_table(table).map_err(serde::de::Error::custom)
     }
 }
 
 type Table = BTreeMap<String, Value>;
 
-fn read(path: &Path) -> Result<Table, BoxError> {
-    let bytes = std::fs::read(path)?;
+/// Replaces each field that names a secret's file with that secret.
+fn with_secret_files(mut table: Table, folder: &Path) -> Result<Table, Error> {
+    for (field, _) in VARIABLES.into_iter().filter(|(field, _)| is_secret(field)) {
+        let file_field = format!("{field}_file");
+        let Some(value) = table.remove(&file_field) else { continue };
+        let invalid = |allowed| InvalidConfig::new(file_field.clone(), format_args!("set"), allowed);
+        let path = trim(value.as_str().ok_or_else(|| invalid("a path in quotes".to_owned()))?);
+        if path.is_empty() {
+            continue;
+        }
+        if table.get(field).is_some_and(|direct| direct.as_str() != Some("")) {
+            return Err(invalid(format!("none beside `{field}`")).into());
+        }
+        table.insert(field.to_owned(), secrets::read(&folder.join(path))?.into());
+    }
+    Ok(table)
+}
+
+/// Reads a small text file in UTF-8 or UTF-16.
+pub(super) fn read_text(path: &Path) -> Result<String, BoxError> {
+    let mut bytes = Vec::new();
+    std::fs::File::open(path)?.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
+    if bytes.len() > FILE_BYTES_MAX {
+        return Err("it is larger than 16 MiB".into());
+    }
     let utf_16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
         String::from_utf16(&Vec::from_iter(rest.chunks_exact(2).map(|pair| unit([pair[0], pair[1]])))).ok()
     };
@@ -157,7 +195,11 @@ fn read(path: &Path) -> Result<Table, BoxError> {
         [0xfe, 0xff, rest @ ..] => utf_16(rest, u16::from_be_bytes),
         _ => String::from_utf8(bytes).ok(),
     };
-    let text = text.ok_or("it is neither UTF-8 nor UTF-16 text")?.replace("\r\n", "\n").replace('\r', "\n");
+    Ok(text.ok_or("it is neither UTF-8 nor UTF-16 text")?.replace("\r\n", "\n").replace('\r', "\n"))
+}
+
+fn read(path: &Path) -> Result<Table, BoxError> {
+    let text = read_text(path)?;
     // The error's own text quotes the line, which may have a secret.
     toml::from_str(&text).map_err(|error| {
         let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
@@ -173,14 +215,6 @@ fn read(path: &Path) -> Result<Table, BoxError> {
         }
         .into()
     })
-}
-
-/// The value of a field's environment variable, which is empty if that is not set.
-pub(super) fn variable(field: &'static str) -> Result<String, InvalidConfig> {
-    match env::var(variable_name(field)) {
-        Err(VarError::NotUnicode(_)) => Err(InvalidConfig::new(field, format_args!("not UTF-8"), "text")),
-        value => Ok(trim(&value.unwrap_or_default()).to_owned()),
-    }
 }
 
 pub(super) fn required(field: &'static str, value: &str) -> Result<(), InvalidConfig> {
@@ -208,3 +242,5 @@ fn flag(text: &str) -> Option<bool> {
         _ => None,
     }
 }
+
+const FILE_BYTES_MAX: usize = 16 << 20;
