@@ -359,35 +359,16 @@ impl<T> Balancer<T> {
         self.shared.random.next()
     }
 
-    /// Picks one backend that has a request in flight, even if it is draining or has left the list.
-    pub(crate) fn pick_again(
-        &self,
-        backend: quorate_resilience::route::Backend,
-    ) -> Result<Pick<T>, NoBackend> {
-        self.shared.slot(backend).map(Pick::unrecorded).ok_or(NoBackend::Unavailable)
-    }
-
     /// Tells a retry layer which backend its attempt goes to.
-    pub(crate) fn note_attempt(
+    pub(crate) fn assign(
         &self,
-        route: &quorate_resilience::route::Route,
+        attempt: &quorate_resilience::route::Attempt,
         pick: &Pick<T>,
         may_eject: bool,
     ) {
-        let mut history = route.lock();
-        history.tried.push(pick.slot.id);
-        history.backend = Some(quorate_resilience::route::Backend {
-            id: pick.slot.id,
-            address: Arc::as_ptr(&pick.slot).addr(),
-        });
-        history.may_eject = may_eject;
-        history.latest = Some((self.shared.erased.clone(), self.shared.clock.now()));
-    }
-
-    #[cfg(feature = "client")]
-    pub(crate) fn unfit_for_move(&self, tried: &Tried) -> Option<Vec<quorate_resilience::NodeId>> {
-        let shared = &self.shared;
-        shared.registry().unfit_for_move(shared.clock.now(), |id| tried.contains(id), &shared.config)
+        let address = Arc::as_ptr(&pick.slot).addr();
+        let backend = quorate_resilience::route::Backend { id: pick.slot.id, address, may_eject };
+        attempt.assign(self.shared.erased.clone(), backend);
     }
 
     #[cfg(feature = "client")]

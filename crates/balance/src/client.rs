@@ -18,6 +18,7 @@ mod call;
 mod config;
 mod endpoint;
 mod health;
+mod race;
 mod transport;
 
 use std::fmt;
@@ -55,6 +56,8 @@ type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 ///
 /// - An idempotent request is retried after an error, a timeout or a transient status, on another backend if there is
 ///   one. Any other request is retried only with proof that it was not sent.
+/// - If an idempotent request is slow, another attempt starts beside it, and the first response wins. See
+///   [timeouts and retries](crate::manual::client#timeouts-and-retries).
 /// - When retries stop, the last response is returned as `Ok`, whatever its status.
 /// - A request counts as in flight until its response body ends or is dropped.
 ///
@@ -71,7 +74,7 @@ impl Client {
         Builder::default()
     }
 
-    /// Sends a GET request for a path or URI.
+    /// Sends a GET request for a path that starts with `/`, or for a full URI.
     ///
     /// # Errors
     ///
@@ -94,6 +97,7 @@ impl Client {
     /// # Errors
     ///
     /// [`ClientError`] if the last attempt got no response. Its cause may be a [`NoBackend`](crate::NoBackend).
+    /// A URI such as `orders`, which has neither a scheme nor a leading `/`, is refused.
     pub fn send<B>(&self, request: Request<B>) -> BoxFuture<Result<Response<ResponseBody>, ClientError>>
     where
         B: Body<Error: Into<BoxError>> + Send + 'static,

@@ -15,7 +15,6 @@ mod balancer;
 pub mod client;
 mod config;
 mod error;
-mod error_rate;
 mod ewma;
 pub mod handle;
 mod in_flight;

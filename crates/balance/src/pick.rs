@@ -85,13 +85,6 @@ impl<T> Pick<T> {
         slot.in_flight.enter().then_some(pick)
     }
 
-    /// Starts a check on behalf of a request in flight. A drain does not prevent it, and its result does not count.
-    #[cfg(feature = "tower")]
-    pub(crate) fn unrecorded(slot: Arc<Slot<T>>) -> Self {
-        slot.in_flight.enter();
-        Self { slot, progress: Progress::Recorded }
-    }
-
     /// The backend's value.
     pub fn value(&self) -> &T {
         &self.slot.value
@@ -145,14 +138,6 @@ impl<T> Pick<T> {
     #[cfg(feature = "tower")]
     pub fn awaiting_response(&mut self) {
         let _ = self.track::<()>(std::task::Poll::Pending);
-    }
-
-    /// Records an error that the request may have caused. It counts as a failure once other backends do much better.
-    #[cfg(feature = "http")]
-    pub(crate) fn error(&mut self) {
-        if let (true, Some(shared)) = (self.record(Ending::Failure), self.slot.shared.upgrade()) {
-            shared.record_error(&self.slot, false);
-        }
     }
 
     /// Notes a rejection that ejects nothing, so that the backend does not attract requests by answering them early.

@@ -1,8 +1,8 @@
 //! The backend list with its health, from which routes are built. Picks never touch it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Weak};
 
 use quorate_driver::handle::Publisher;
 use quorate_resilience::route::{self, Target};
@@ -10,7 +10,6 @@ use quorate_resilience::{Health, Liveness, NodeId, OutlierConfig, Rate, Time};
 use quorate_ring::KeyHash;
 
 use crate::affinity::Affinity;
-use crate::error_rate::{Counts, Period};
 use crate::handle::{BalancerEvent, BalancerStatus};
 use crate::pick::Slot;
 use crate::results::{Results, Suspicion};
@@ -19,11 +18,8 @@ use crate::{Backend, BackendState, BackendStatus, Config, Error, Policy};
 
 pub(crate) struct Registry<T> {
     pub(crate) entries: BTreeMap<NodeId, Entry<T>>,
-    /// Backends that have left the list, and may still have requests in flight.
-    departed: Vec<Weak<Slot<T>>>,
     pub(crate) health: Health,
     is_panicking: bool,
-    error_period: Option<Period>,
     /// Whether each healthy backend is failing. Ejected backends that pass their checks then get requests too.
     pub(crate) are_all_failing: bool,
     /// `None` once the balancer has stopped.
@@ -56,10 +52,8 @@ impl<T> Registry<T> {
     pub(crate) fn new(health: Health, publisher: Publisher<BalancerStatus, BalancerEvent>) -> Self {
         Self {
             entries: BTreeMap::new(),
-            departed: Vec::new(),
             health,
             is_panicking: false,
-            error_period: None,
             are_all_failing: false,
             publisher: Some(publisher),
         }
@@ -77,8 +71,6 @@ impl<T> Registry<T> {
             self.entries.keys().copied().filter(|id| !backends.contains_key(id)).collect();
         gone.iter().for_each(|id| self.health.remove(*id));
         let gone = Vec::from_iter(gone.iter().filter_map(|id| self.entries.remove(id)));
-        self.departed.retain(|slot| slot.strong_count() > 0);
-        self.departed.extend(gone.iter().map(|entry| Arc::downgrade(&entry.slot)));
         for (id, Backend { name, value, weight, zone, priority }) in backends {
             let entry = self.entries.entry(id).or_insert_with(|| Entry {
                 slot: Arc::new(create(id, name, value)),
@@ -101,17 +93,10 @@ impl<T> Registry<T> {
         gone
     }
 
-    /// A backend of the list, or one that has left it and is still in use.
+    /// The backend, unless it has left the list since a retry layer got it.
     pub(crate) fn slot(&self, backend: route::Backend) -> Option<Arc<Slot<T>>> {
-        let listed = self.entries.get(&backend.id).map(|entry| Arc::downgrade(&entry.slot));
-        listed.iter().chain(&self.departed).find(|slot| slot.as_ptr().addr() == backend.address)?.upgrade()
-    }
-
-    /// When the backend's latest answer was reported.
-    pub(crate) fn answered_at(&mut self, now: Time, slot: &Arc<Slot<T>>, config: &Config) -> Option<Time> {
-        let entry = entry_of(&mut self.entries, slot)?;
-        entry.report_successes(&mut self.health, now, config);
-        Some(entry.results.answered_at)
+        let slot = &self.entries.get(&backend.id)?.slot;
+        (Arc::as_ptr(slot).addr() == backend.address).then(|| slot.clone())
     }
 
     pub(crate) fn set_drained(
@@ -136,82 +121,37 @@ impl<T> Registry<T> {
         entry.judge(config) || self.health.is_suspected(slot.id) != was_suspected
     }
 
-    /// Records an error that the request may have caused. Returns how many failures to record for it and earlier ones.
-    ///
-    /// `is_counted` says that the response is also reported as a success.
-    pub(crate) fn record_error(
-        &mut self,
-        now: Time,
-        slot: &Arc<Slot<T>>,
-        is_counted: bool,
-        config: &Config,
-    ) -> Option<u32> {
-        let results = || self.entries.values().map(|entry| entry.results.counts).sum();
-        if Period::count_error(&mut self.error_period, now, results) {
-            self.record_successes(now, config);
-            self.entries.values_mut().for_each(|entry| entry.results.counts = Counts::default());
+    /// Takes back the success that `Balance` counts for a response, whether it has done so already or not.
+    pub(crate) fn retract_success(&mut self, slot: &Arc<Slot<T>>) {
+        if let Some(entry) = entry_of(&mut self.entries, slot) {
+            entry.results.false_successes += 1;
         }
-        let (counts, consecutive) =
-            (&mut self.record_rejection(now, slot, config)?.counts, config.outliers.consecutive.max(1));
-        counts.add(1, (!is_counted).into());
-        let counts = Some(*counts).filter(|counts| counts.errors >= consecutive && self.entries.len() > 1)?;
-        self.record_successes(now, config);
-        let others = self.entries.values().filter(|other| other.slot.id != slot.id);
-        counts.is_outlier(others.map(|other| other.results.counts).sum()).then_some(consecutive)
     }
 
     /// The best backend outside `tried`, for a retry layer.
-    pub(crate) fn target(
-        &mut self,
-        now: Time,
-        tried: &[NodeId],
-        since: Option<Time>,
-        config: &Config,
-    ) -> Target {
+    pub(crate) fn target(&mut self, now: Time, tried: &[NodeId], config: &Config) -> Target {
         let mut target = Target::Same;
         for entry in self.entries.values_mut().filter(|entry| !tried.contains(&entry.slot.id)) {
             if entry.is_in_service() {
                 entry.report_successes(&mut self.health, now, config);
                 let results = &entry.results;
-                let is_sound = results.failures_in_a_row == 0 && !results.is_error_prone();
-                if is_sound && since.is_none_or(|since| results.answered_at >= since) {
+                if results.failures_in_a_row == 0 && !results.is_error_prone() {
                     return Target::Working;
                 }
-                target = Target::Failing;
+                target = Target::Other;
             }
         }
         target
     }
 
-    /// The backends that a moving request must avoid, because they are out of service or silent. `None` if no untried one is left.
-    pub(crate) fn unfit_for_move(
-        &mut self,
-        now: Time,
-        is_tried: impl Fn(NodeId) -> bool,
-        config: &Config,
-    ) -> Option<Vec<NodeId>> {
-        self.record_successes(now, config);
-        let untried = self.entries.values().filter(|entry| !is_tried(entry.slot.id));
-        let (fit, unfit): (Vec<_>, Vec<_>) = untried.partition(|entry| {
-            entry.is_in_service() && !entry.is_failing && !entry.results.is_silent(now, config.silence_max)
-        });
-        (!fit.is_empty()).then(|| unfit.iter().map(|entry| entry.slot.id).collect())
-    }
-
     /// Records an error that is no reason for an ejection. It cannot change the routes.
-    pub(crate) fn record_rejection(
-        &mut self,
-        now: Time,
-        slot: &Arc<Slot<T>>,
-        config: &Config,
-    ) -> Option<&mut Results> {
-        let entry = entry_of(&mut self.entries, slot)?;
+    pub(crate) fn record_rejection(&mut self, now: Time, slot: &Arc<Slot<T>>, config: &Config) {
+        let Some(entry) = entry_of(&mut self.entries, slot) else { return };
         entry.report_successes(&mut self.health, now, config);
         entry.results.erred();
         if entry.results.is_error_prone() {
             slot.suspicion.fetch_max(Suspicion::ErrorProne as u8, Relaxed);
         }
-        Some(&mut entry.results)
     }
 
     /// Notes a request to come back later, which `Balance` has counted as a success. Returns whether the backend serves
@@ -378,10 +318,11 @@ impl<T> Entry<T> {
 
     /// `Health` takes one result per call, so the batch is capped to bound the time under the lock.
     fn report_successes(&mut self, health: &mut Health, now: Time, config: &Config) {
+        let reported = self.slot.in_flight.take_successes();
         let successes =
-            self.slot.in_flight.take_successes().min(SUCCESSES_MAX.max(config.outliers.minimum_calls));
+            self.results.true_successes(reported).min(SUCCESSES_MAX.max(config.outliers.minimum_calls));
         health.record_successes(now, self.slot.id, successes);
-        if self.slot.has_responded.swap(false, Relaxed) || successes > 0 {
+        if self.slot.has_responded.swap(false, Relaxed) || reported > 0 {
             self.results.answered(now, successes as u32);
         }
     }

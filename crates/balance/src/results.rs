@@ -4,8 +4,6 @@ use std::time::Duration;
 
 use quorate_resilience::Time;
 
-use crate::error_rate::Counts;
-
 /// How far picks trust a backend. A slot holds it as a `u8`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Suspicion {
@@ -21,7 +19,8 @@ pub(crate) struct Results {
     pub(crate) failures_in_a_row: u32,
     /// A moving average over requests.
     failure_rate: f32,
-    pub(crate) counts: Counts,
+    /// Responses that `Balance` counts as successes, but that a retry layer has recorded as failures.
+    pub(crate) false_successes: u64,
     /// When an answer was last reported, which is up to one report after it arrived.
     pub(crate) answered_at: Time,
     silence: Option<Silence>,
@@ -54,10 +53,18 @@ impl Results {
         (self.answered_at, self.silence) = (now, None);
         if successes > 0 {
             self.failures_in_a_row = 0;
-            self.counts.add(0, successes);
-            self.shedding.iter_mut().for_each(|it| it.total = it.total.saturating_add(successes));
             self.failure_rate *= KEPT.powf(successes as f32);
         }
+    }
+
+    /// Counts the responses that `Balance` has reported as successes. Returns how many of them were.
+    pub(crate) fn true_successes(&mut self, reported: u64) -> u64 {
+        if let Some(shedding) = &mut self.shedding {
+            shedding.total = shedding.total.saturating_add(reported as u32);
+        }
+        let retracted = reported.min(self.false_successes);
+        self.false_successes -= retracted;
+        reported - retracted
     }
 
     pub(crate) fn failed(&mut self) {
@@ -93,20 +100,13 @@ impl Results {
         (silence.waited >= silence_max).then_some(silence.since)
     }
 
-    /// An old silence says nothing, because an idle backend has had no chance to end it.
-    pub(crate) fn is_silent(&self, now: Time, silence_max: Duration) -> bool {
-        self.silence
-            .as_ref()
-            .is_some_and(|it| it.waited >= silence_max && now.since(it.until) < SILENCE_LASTS)
-    }
-
     pub(crate) fn take_abandoned(&mut self) -> u32 {
         self.silence.as_mut().map_or(0, |silence| std::mem::take(&mut silence.requests))
     }
 
     /// Gives a backend that is back in service a new start. It stays error-prone until requests succeed.
     pub(crate) fn recovered(&mut self) {
-        (self.failures_in_a_row, self.counts) = (0, Counts::default());
+        self.failures_in_a_row = 0;
         (self.silence, self.shedding) = (None, None);
     }
 
@@ -117,7 +117,5 @@ impl Results {
 
 /// Trouble that lasts this long is not a burst.
 pub(crate) const BURST_MAX: Duration = Duration::from_secs(1);
-/// Longer than the pause between two liveness checks.
-const SILENCE_LASTS: Duration = Duration::from_secs(70);
 /// The average covers about 16 requests: two failures close together make a backend error-prone, and one does not.
 const KEPT: f32 = 15.0 / 16.0;

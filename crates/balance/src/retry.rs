@@ -31,6 +31,7 @@
 //! ```
 
 mod blame;
+mod hedge;
 
 use std::fmt;
 use std::sync::Arc;
@@ -39,13 +40,14 @@ use std::time::Duration;
 use http::{HeaderMap, StatusCode};
 pub use quorate_resilience::http_middleware::Classifier;
 use quorate_resilience::http_middleware::{ByStatus, internal};
-use quorate_resilience::route::{Move, Target};
+use quorate_resilience::route::Target;
 use quorate_resilience::{Attempts, Clock, RetryBudget, RetryConfig, RetryPolicy, Rng, Time, TokioClock};
 #[doc(no_inline)]
 pub use quorate_resilience::{BudgetConfig, Failure, NoRetry, Outcome, Verdict};
 use tokio::time::{Instant, sleep};
 
-pub(crate) use self::blame::{Origin, Trouble};
+pub(crate) use self::blame::Trouble;
+use self::hedge::Hedging;
 use crate::{Balancer, Error, NoBackend, Pick, Tried};
 
 /// The retry rules of one service: its balancer, attempt limit, retry budget and classifier.
@@ -58,7 +60,6 @@ pub struct Retrier<T> {
     policy: RetryPolicy,
     classify: Classifier,
     is_proxy: bool,
-    has_budget: bool,
 }
 
 /// The attempts of one request, created by [`Retrier::begin`].
@@ -66,7 +67,6 @@ pub struct Retries<'a, T> {
     retrier: &'a Retrier<T>,
     attempts: Attempts<'a>,
     tried: Tried,
-    origin: Origin,
     /// The backends that a proxy does not try again.
     excluded: Tried,
     /// The backend that a retry has chosen.
@@ -77,7 +77,7 @@ pub struct Retries<'a, T> {
     has_resent: bool,
     /// A new connection has broken, so the request may crash its handler.
     may_crash: bool,
-    moving: Move,
+    hedging: Option<Hedging>,
 }
 
 #[derive(Clone, Copy)]
@@ -103,7 +103,6 @@ impl<T> Retrier<T> {
         Ok(Self {
             balancer,
             policy: policy.with_budget(Arc::new(RetryBudget::new(budget).map_err(Error::from_health)?)),
-            has_budget: budget.percent > 0,
             classify: ByStatus::classify,
             is_proxy: false,
         })
@@ -117,8 +116,8 @@ impl<T> Retrier<T> {
 
     /// Leaves all waiting to the caller, as a proxy should.
     ///
-    /// There is no backoff, and no second attempt on a backend that answered or timed out. A budget of 0 % also limits failover.
-    /// Each failure counts towards an ejection, including 500.
+    /// There is no backoff, and no second attempt on a backend that answered or timed out.
+    /// Each failure counts towards an ejection, even one with `Retry-After`.
     #[must_use]
     pub fn for_proxy(self) -> Self {
         Self { is_proxy: true, ..self }
@@ -133,18 +132,16 @@ impl<T> Retrier<T> {
     pub fn begin(&self, tried: Tried) -> Retries<'_, T> {
         let attempts =
             self.policy.begin(TokioClock::new().now(), Time::MAX, Rng::from_seed(self.balancer.random()));
-        let (next, refusal, has_resent, may_crash, moving) = Default::default();
         Retries {
             retrier: self,
             attempts,
-            origin: Origin { session: tried.key, is_retry: false },
             excluded: tried.clone(),
             tried,
-            next,
-            refusal,
-            has_resent,
-            may_crash,
-            moving,
+            next: None,
+            refusal: None,
+            has_resent: false,
+            may_crash: false,
+            hedging: None,
         }
     }
 
@@ -161,11 +158,10 @@ impl<T> Retries<'_, T> {
     ///
     /// [`NoBackend`] if the list is empty, or each backend is draining.
     pub fn pick(&mut self) -> Result<Pick<T>, NoBackend> {
-        (self.refusal, self.has_resent) = (None, false);
+        self.refusal = None;
         let pick =
             self.next.take().map_or_else(|| self.retrier.balancer.pick_last_resort(&mut self.tried), Ok)?;
-        self.tried.insert(pick.slot.id);
-        Ok(pick)
+        Ok(self.begin_attempt(pick))
     }
 
     /// Classifies a response head, and records it for the backend. Keep `pick` until the body ends.
@@ -181,7 +177,7 @@ impl<T> Retries<'_, T> {
         if is_failure && !is_throttled && self.retrier.is_proxy {
             pick.failure();
         }
-        pick.record_verdict(verdict, status, headers, self.origin);
+        pick.record_verdict(verdict, status, headers);
         if is_failure {
             self.refusal = Some(Refusal { is_throttled, keeps_failing: pick.keeps_failing() });
             self.excluded.insert(pick.slot.id);
@@ -204,18 +200,18 @@ impl<T> Retries<'_, T> {
     ///
     /// The server may have closed the connection while it was idle. So a resend uses an attempt only if it breaks too. Once
     /// the request has broken a new connection, each resend uses an attempt, and is left to [`retry`](Self::retry) while a
-    /// backend is untried.
+    /// backend is untried. Each resend is charged to the budget, because the request may have reached the server.
     pub fn record_stale(&mut self, pick: &mut Pick<T>, is_idempotent: bool) -> bool {
         if self.has_resent {
             self.suspect_crash();
         }
-        self.has_resent = is_idempotent && !self.may_crash;
-        let may_resend =
-            self.has_resent || is_idempotent && self.pick_another().is_none() && self.count_resend();
-        match (may_resend, self.retrier.is_proxy) {
-            (true, _) => {}
-            (false, true) => pick.failure(),
-            (false, false) => pick.record_ambiguous(self.origin),
+        let is_first = !self.may_crash;
+        let may_resend = is_idempotent
+            && (is_first || !self.has_untried() && self.attempts.count_resend())
+            && self.attempts.charge_resend(TokioClock::new().now());
+        self.has_resent = may_resend && is_first;
+        if !may_resend {
+            pick.failure();
         }
         may_resend
     }
@@ -235,7 +231,7 @@ impl<T> Retries<'_, T> {
         is_idempotent: bool,
         deadline: Instant,
     ) -> Result<(), NoRetry> {
-        let Retrier { balancer, is_proxy, has_budget, .. } = self.retrier;
+        let Retrier { balancer, is_proxy, .. } = self.retrier;
         let is_sent = failure.outcome() != Outcome::NotDone;
         if is_sent && !is_idempotent {
             return Err(NoRetry::Unknown);
@@ -245,17 +241,17 @@ impl<T> Retries<'_, T> {
             _ if self.refusal.is_some_and(|refusal| refusal.is_throttled) => Target::Same,
             // Health lags behind a restart, and a proxy cannot wait for it.
             Some(_) if *is_proxy && !is_sent => Target::Working,
-            Some(pick) if !pick.has_just_failed() && (*has_budget || !is_proxy) => Target::Working,
-            Some(_) => Target::Failing,
+            // After a response, the request has reached a server, even if the classifier knows that it had no effect.
+            Some(pick) if !pick.has_just_failed() && self.refusal.is_none() => Target::Working,
+            Some(_) => Target::Other,
             None if *is_proxy => {
                 self.tried = self.excluded.clone();
                 next = Some(balancer.pick_last_resort(&mut self.tried).map_err(|_| NoRetry::Attempts)?);
-                Target::Failing
+                Target::Other
             }
             None if self.tried.is_empty() => Target::Missing,
             None => Target::Same,
         };
-        let target = self.moving.adjust(target, &failure);
         let left = deadline.saturating_duration_since(Instant::now());
         // For a proxy, any pause is too long.
         let left = if *is_proxy { left.min(Duration::from_nanos(1)) } else { left };
@@ -269,14 +265,8 @@ impl<T> Retries<'_, T> {
         if next.is_none() {
             self.tried.clear();
         }
-        self.origin.is_retry |= is_sent;
         self.next = next;
         Ok(())
-    }
-
-    #[cfg(feature = "client")]
-    pub(crate) fn origin(&self) -> Origin {
-        self.origin
     }
 
     #[cfg(feature = "client")]
@@ -284,36 +274,25 @@ impl<T> Retries<'_, T> {
         self.attempts.has_attempts_left()
     }
 
-    #[cfg(feature = "client")]
-    pub(crate) fn has_alternative(&self) -> bool {
-        self.retrier.balancer.unfit_for_move(&self.tried).is_some()
+    /// Whether a backend is left that the request has not been sent to.
+    pub(crate) fn has_untried(&self) -> bool {
+        self.pick_another().is_some()
     }
 
-    /// Prepares a free retry after a failed liveness check. Returns whether it is on another backend; otherwise it has used an attempt.
-    #[cfg(feature = "client")]
-    pub(crate) fn begin_move(&mut self, from: &Pick<T>) -> bool {
-        let Some(avoided) = self.retrier.balancer.unfit_for_move(&self.tried) else {
-            self.count_resend();
-            return false;
-        };
-        from.note_trouble(true);
-        avoided.into_iter().for_each(|id| self.tried.insert(id));
-        self.moving = Move::Leaving;
-        true
+    fn begin_attempt(&mut self, pick: Pick<T>) -> Pick<T> {
+        self.has_resent = false;
+        self.tried.insert(pick.slot.id);
+        if let Some(hedging) = &mut self.hedging {
+            hedging.restart();
+        }
+        pick
     }
 
     fn suspect_crash(&mut self) {
         self.may_crash = true;
         if std::mem::take(&mut self.has_resent) {
-            self.count_resend();
+            self.attempts.count_resend();
         }
-    }
-
-    /// Uses an attempt, if one is left, but no budget.
-    fn count_resend(&mut self) -> bool {
-        self.attempts
-            .retry_to(Target::Working, TokioClock::new().now(), Time::MAX, Failure::new(Outcome::Unknown))
-            .is_ok()
     }
 
     /// Picks an untried backend, preferring one that works.

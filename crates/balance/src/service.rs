@@ -11,7 +11,7 @@ use std::task::{Context, Poll, Waker, ready};
 
 use arc_swap::{ArcSwap, Cache};
 use pin_project_lite::pin_project;
-use quorate_resilience::route::Route;
+use quorate_resilience::route::Attempt;
 use quorate_ring::KeyHash;
 use tower_service::Service;
 
@@ -69,6 +69,10 @@ pub struct Balance<S: Service<R>, R> {
     is_failure: IsFailure<S, R>,
     key: Option<fn(&R) -> Option<KeyHash>>,
     tried: Option<TriedOf<R>>,
+    /// Takes a retry layer's attempt out of the request's extensions.
+    take_attempt: Option<fn(&mut R) -> Option<Attempt>>,
+    /// Whether `tried` or `take_attempt` is set, so that a plain call checks one flag.
+    reads_history: bool,
     /// Saves two atomic operations per call. It is filled on the second call, because many clones make only one.
     routes: Option<RoutesCache<S>>,
     was_called: bool,
@@ -105,12 +109,17 @@ impl<S: Service<R>, R> Balance<S, R> {
     ///
     /// Inside a `ClientLayer`, responses that the layer classifies as failures can eject a backend too. They do not once you call
     /// [`failure_if`](Self::failure_if) or [`key_by`](Self::key_by).
+    ///
+    /// For `http` requests, prefer `Balance::http` (feature `http`). This form cannot read a request's extensions, so it learns of a
+    /// `ClientLayer`'s earlier attempts only if it runs in the layer's task.
     pub fn new(balancer: Balancer<S>) -> Self {
         Self {
             balancer,
             is_failure: Result::is_err,
             key: None,
             tried: None,
+            take_attempt: None,
+            reads_history: false,
             routes: None,
             was_called: false,
             trusts_layer: true,
@@ -131,13 +140,13 @@ impl<S: Service<R>, R> Balance<S, R> {
 
     /// Sets where a request keeps the backends that it has tried, so that an outer retry layer's attempts avoid them.
     ///
-    /// `ClientLayer` of `quorate-resilience` needs this only if a `Buffer` or another task is between it and this service.
+    /// `ClientLayer` of `quorate-resilience` does not need this; see `Balance::http`.
     ///
     /// The attempts must share the set, for example as an `Arc<Mutex<Tried>>` in the extensions of an HTTP request. Once
     /// each usable backend has been tried, the set is cleared for another round.
     #[must_use]
     pub fn tried_in(self, tried: fn(&R) -> Option<&Mutex<Tried>>) -> Self {
-        Self { tried: Some(tried), routes: None, ..self }
+        Self { tried: Some(tried), reads_history: true, routes: None, ..self }
     }
 
     /// The balancer, for updates and status.
@@ -158,21 +167,20 @@ impl<S: Service<R>, R> Balance<S, R> {
         self.tried.and_then(|tried| tried(request))
     }
 
-    #[inline]
-    fn send(&self, pick: Pick<S>, mut backend: S, request: R, route: Option<&Route>) -> State<S, R> {
-        if let Some(route) = route {
-            self.balancer.note_attempt(route, &pick, self.trusts_layer);
+    /// Adds the backend to the request's history, for the next attempt.
+    fn note_pick(&self, pick: &Pick<S>, request: &R, attempt: Option<&Attempt>) {
+        if let Some(attempt) = attempt {
+            self.balancer.assign(attempt, pick, self.trusts_layer);
         }
-        if let Some(tried) = self.shared_history(&request) {
+        if let Some(tried) = self.shared_history(request) {
             lock(tried).insert(pick.slot.id);
         }
-        State::Sent { response: backend.call(request), pick: Some(pick) }
     }
 
     #[inline]
-    fn pick(&mut self, request: &R, route: Option<&Route>) -> Result<Pick<S>, NoBackend> {
-        if let Some(route) = route {
-            return self.pick_for_retry_layer(request, route);
+    fn pick(&mut self, request: &R, attempt: Option<&Attempt>) -> Result<Pick<S>, NoBackend> {
+        if let Some(attempt) = attempt {
+            return self.pick_for_retry_layer(request, attempt);
         }
         if let Some(routes) = &mut self.routes {
             if let Some(pick) = self.balancer.choose_from(routes.load(), &tried::NONE)? {
@@ -183,14 +191,9 @@ impl<S: Service<R>, R> Balance<S, R> {
     }
 
     #[inline(never)]
-    fn pick_for_retry_layer(&mut self, request: &R, route: &Route) -> Result<Pick<S>, NoBackend> {
-        if let Some(backend) = route.lock().required {
-            return self.balancer.pick_again(backend);
-        }
+    fn pick_for_retry_layer(&mut self, request: &R, attempt: &Attempt) -> Result<Pick<S>, NoBackend> {
         let mut tried = self.history(request);
-        let history = route.lock();
-        history.tried.iter().chain(&history.avoided).for_each(|id| tried.insert(*id));
-        drop(history);
+        attempt.for_each_tried(|id| tried.insert(id));
         self.balancer.choose(&tried).or_else(|_| self.pick_uncached(request))
     }
 
@@ -212,20 +215,63 @@ impl<S: Service<R>, R> Balance<S, R> {
     }
 }
 
+#[cfg(feature = "http")]
+impl<S: Service<http::Request<B>>, B> Balance<S, http::Request<B>> {
+    /// Like [`new`](Self::new), for `http` requests inside a `ClientLayer` of `quorate-resilience` (feature `http`).
+    ///
+    /// It finds the backends of a request's earlier attempts in the request's extensions. Any middleware that keeps the
+    /// extensions can lie between the layer and this service, including a `Buffer`.
+    ///
+    /// ```
+    /// use quorate_balance::{Balance, Balancer, Policy};
+    /// use quorate_resilience::http_middleware::ClientLayer;
+    /// use tower::{Layer, service_fn};
+    ///
+    /// let backend = service_fn(async |_: http::Request<String>| std::io::Result::Ok(http::Response::new(())));
+    /// let balancer = Balancer::new(Policy::PowerOfTwo)?;
+    /// balancer.update_with(["10.0.0.1:80", "10.0.0.2:80"], |_: &str| backend)?;
+    /// let client = ClientLayer::new().layer(Balance::http(balancer));
+    /// # Ok::<(), quorate_balance::Error>(())
+    /// ```
+    pub fn http(balancer: Balancer<S>) -> Self {
+        let take_attempt = |request: &mut http::Request<B>| request.extensions_mut().remove();
+        Self { take_attempt: Some(take_attempt), reads_history: true, ..Self::new(balancer) }
+    }
+}
+
+impl<S: Service<R>, R> State<S, R> {
+    #[inline]
+    fn send(pick: Pick<S>, mut backend: S, request: R) -> Self {
+        Self::Sent { response: backend.call(request), pick: Some(pick) }
+    }
+}
+
 impl<S: Service<R, Error: Into<BoxError>> + Clone, R> Balance<S, R> {
-    /// It is inlined, so that a call without a route checks for none.
+    /// It is inlined, so that a call without a history checks for none.
     #[inline(always)]
-    fn start(&mut self, request: R, route: Option<Route>) -> State<S, R> {
-        match self.pick(&request, route.as_ref()) {
+    fn start(&mut self, request: R, attempt: Option<&Attempt>, has_history: bool) -> State<S, R> {
+        match self.pick(&request, attempt) {
             Ok(pick) => {
                 let mut backend = pick.value().clone();
                 // If it is not ready, the response future polls it again with the task's waker.
                 match backend.poll_ready(&mut Context::from_waker(Waker::noop())) {
-                    Poll::Ready(Ok(())) => self.send(pick, backend, request, route.as_ref()),
+                    Poll::Ready(Ok(())) => {
+                        if has_history {
+                            self.note_pick(&pick, &request, attempt);
+                        }
+                        State::send(pick, backend, request)
+                    }
                     readiness => {
                         let readiness = readiness.map_err(Into::into);
                         State::Waiting {
-                            waiting: Waiting::new(self.clone(), request, pick, backend, readiness, route),
+                            waiting: Waiting::new(
+                                self.clone(),
+                                request,
+                                pick,
+                                backend,
+                                readiness,
+                                attempt.cloned(),
+                            ),
                         }
                     }
                 }
@@ -235,8 +281,12 @@ impl<S: Service<R, Error: Into<BoxError>> + Clone, R> Balance<S, R> {
     }
 
     #[inline(never)]
-    fn start_for_retry_layer(&mut self, request: R) -> State<S, R> {
-        self.start(request, Route::take())
+    fn start_with_history(&mut self, mut request: R) -> State<S, R> {
+        let carried = self.take_attempt.and_then(|take| take(&mut request));
+        Attempt::with_current(|current| {
+            let attempt = if self.take_attempt.is_some() { carried.as_ref() } else { current };
+            self.start(request, attempt, true)
+        })
     }
 }
 
@@ -251,8 +301,11 @@ impl<S: Service<R, Error: Into<BoxError>> + Clone, R> Service<R> for Balance<S, 
 
     #[inline]
     fn call(&mut self, request: R) -> Self::Future {
-        let state =
-            if Route::is_offered() { self.start_for_retry_layer(request) } else { self.start(request, None) };
+        let state = if self.reads_history || Attempt::has_current() {
+            self.start_with_history(request)
+        } else {
+            self.start(request, None, false)
+        };
         ResponseFuture { state, is_failure: self.is_failure }
     }
 }

@@ -72,9 +72,10 @@ pub use self::until_body_ends::{UntilBodyEndsLayer, UntilBodyEndsService};
 pub mod internal {
     pub use super::client::body::{Replay, Upload};
     pub use super::client::error::{Summary, timed_out};
-    pub use super::client::liveness::{CHECKED_WITHIN, Check, until_unresponsive};
-    pub use super::client::proof::{causes, grpc_timeout, is_grpc, is_idempotent, is_native_grpc};
+    pub use super::client::proof::{
+        causes, grpc_timeout, is_grpc, is_idempotent, is_native_grpc, is_rejected_handshake,
+    };
     #[cfg(feature = "reqwest")]
-    pub use super::client::with_reqwest::{Reqwest, client_timeout, from_reqwest, to_reqwest};
+    pub use super::client::with_reqwest::{Reqwest, from_reqwest, to_reqwest};
     pub use super::status::is_throttled;
 }

@@ -170,6 +170,12 @@ pub trait Judge<T, E> {
     fn balancer_route(&self) -> Option<crate::route::Route> {
         None
     }
+
+    /// Whether the request can still be sent again. It is not part of the API.
+    #[doc(hidden)]
+    fn is_request_replayable(&self) -> bool {
+        true
+    }
 }
 
 impl<T, E, F: Fn(&Result<T, E>) -> Verdict> Judge<T, E> for F {

@@ -271,6 +271,38 @@ impl Attempts<'_> {
         self.state.has_attempts_left(self.policy)
     }
 
+    /// Whether the attempt limit allows a hedge.
+    #[doc(hidden)]
+    pub fn may_hedge(&self) -> bool {
+        self.state.has_unsent_hedge || self.has_attempts_left()
+    }
+
+    /// Charges a repeat that uses no attempt. Returns whether the budget allows it.
+    #[doc(hidden)]
+    pub fn charge_resend(&self, now: Time) -> bool {
+        self.policy.budget.as_ref().is_none_or(|budget| budget.withdraw(now, None).is_some())
+    }
+
+    /// Counts an attempt that has been charged already. Returns whether the attempt limit allows it.
+    #[doc(hidden)]
+    pub fn count_resend(&mut self) -> bool {
+        let is_allowed = self.has_attempts_left();
+        self.state.made += u32::from(is_allowed);
+        is_allowed
+    }
+
+    /// Begins an attempt beside those that are still open.
+    #[doc(hidden)]
+    pub fn hedge(&mut self, now: Time) -> Result<(), NoRetry> {
+        self.state.hedge(self.policy, now)
+    }
+
+    /// Records the failure of an attempt while others are still open.
+    #[doc(hidden)]
+    pub fn hedge_failed(&mut self, failure: &Failure) {
+        self.state.hedge_failed(failure);
+    }
+
     /// Returns the cutoff for retries: the earlier of the deadline and the end of [`RetryConfig::total`].
     pub fn end(&self) -> Time {
         self.state.end
@@ -319,6 +351,8 @@ pub(crate) struct RetryState {
     pub(crate) made: u32,
     /// The attempts that do not count towards the limit.
     failovers: u32,
+    /// Whether a hedge was not sent, so that the next one takes over its attempt and its charge.
+    has_unsent_hedge: bool,
     /// The end of the `Retry-After` of a backend that was left for another.
     postponed: Time,
     pub(crate) end: Time,
@@ -330,11 +364,36 @@ pub(crate) struct RetryState {
 
 impl RetryState {
     pub(crate) fn new(end: Time) -> Self {
-        Self { made: 1, failovers: 0, postponed: Time::ZERO, end, pausing: None, charge: None }
+        Self {
+            made: 1,
+            failovers: 0,
+            has_unsent_hedge: false,
+            postponed: Time::ZERO,
+            end,
+            pausing: None,
+            charge: None,
+        }
     }
 
     pub(crate) fn has_attempts_left(&self, policy: &RetryPolicy) -> bool {
         self.made - self.failovers < policy.config.attempts
+    }
+
+    /// Begins an attempt beside those that are still open.
+    pub(crate) fn hedge(&mut self, policy: &RetryPolicy, now: Time) -> Result<(), NoRetry> {
+        if std::mem::take(&mut self.has_unsent_hedge) {
+            self.failovers += 1;
+        } else if !self.has_attempts_left(policy) {
+            return Err(NoRetry::Attempts);
+        } else if let Some(budget) = &policy.budget {
+            self.charge = Some(budget.withdraw(now, None).ok_or(NoRetry::Budget)?);
+        }
+        self.made += 1;
+        Ok(())
+    }
+
+    pub(crate) fn hedge_failed(&mut self, failure: &Failure) {
+        self.has_unsent_hedge = failure.outcome() == Outcome::NotDone && self.failovers < FAILOVERS_MAX;
     }
 
     pub(crate) fn retry(
@@ -360,7 +419,7 @@ impl RetryState {
         if !is_free && !self.has_attempts_left(policy) {
             return Err(NoRetry::Attempts);
         }
-        let is_failover = matches!(target, Target::Working | Target::Failing);
+        let is_failover = matches!(target, Target::Working | Target::Other);
         let next_pause = || {
             let new = || Pausing::new(policy.pauses, &policy.config, rng());
             self.pausing.get_or_insert_with(new).next_pause()
@@ -388,7 +447,9 @@ impl RetryState {
         if now + pause >= self.end {
             return Err(NoRetry::Deadline);
         }
-        if let (Some(budget), Target::Same | Target::Failing) = (&policy.budget, target) {
+        // As in gRPC proposal A6, each repeat of a request that may have reached a server is charged.
+        let is_charged = !is_unsent || matches!(target, Target::Same | Target::Other);
+        if let Some(budget) = policy.budget.as_ref().filter(|_| is_charged) {
             self.charge = Some(budget.withdraw(now, Some(&failure)).ok_or(NoRetry::Budget)?);
         }
         self.made += 1;

@@ -1,207 +1,225 @@
 //! Connects retries to the balancers of `quorate-balance`. It is not part of the API.
 //!
-//! The balancer's tower service takes requests of any type, so a route cannot travel in the request. It is on the thread
-//! while the retry layer calls its inner service.
+//! `ClientLayer` puts an [`Attempt`] in each request's extensions, where `Balance::http` finds it. `Balance::new` takes requests
+//! of any type and so cannot read extensions. For that form, the attempt is also the [current](Attempt::with_current) one while
+//! the layer calls or polls its inner service.
 
 use std::cell::Cell;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use quorate_core::{NodeId, Outcome, Time};
+use quorate_core::NodeId;
 
-use crate::Failure;
+use crate::Verdict;
+
+/// The shortest wait for a response before a hedge.
+const HEDGE_DELAY_MIN: Duration = Duration::from_secs(10);
+
+/// How long a hedge that has no budget or no backend waits before it asks again.
+pub const HEDGE_RECHECK: Duration = Duration::from_secs(1);
+
+/// How long an attempt waits before a hedge: its share of the call's time, and at least 10 s.
+pub fn hedge_delay(call_timeout: Option<Duration>, attempts: u32) -> Duration {
+    (call_timeout.unwrap_or_default() / attempts).max(HEDGE_DELAY_MIN)
+}
 
 /// Where a retry would go.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Target {
     /// A server that has been tried. The retry waits for a backoff, and is charged to the budget.
     Same,
-    /// Another backend, which is in trouble too. The retry starts at once, and is charged.
-    Failing,
-    /// Another backend, which works. The retry starts at once and is free. If nothing was sent, it also uses no attempt.
+    /// An untried backend. The retry starts at once, and is charged.
+    Other,
+    /// An untried backend that works. If nothing was sent, the retry uses neither the budget nor an attempt.
     Working,
     /// No backend has been found yet. The retry waits for a backoff, and is free.
     Missing,
 }
 
-/// Where a request is in leaving a backend that has failed a liveness check.
-///
-/// That backend might still have answered, so the budget must refuse neither the move nor the way back.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum Move {
-    /// It is not moving.
-    #[default]
-    None,
-    /// Its attempt has just been ended.
-    Leaving,
-    /// No other backend has received it yet.
-    Left,
-}
-
-impl Move {
-    /// The target to charge for the retry after `failure`.
-    pub fn adjust(&mut self, target: Target, failure: &Failure) -> Target {
-        let is_unsent = failure.outcome() == Outcome::NotDone;
-        let (next, is_free) = match *self {
-            Self::Leaving => (Self::Left, true),
-            Self::Left if is_unsent => {
-                (if target == Target::Working { Self::Left } else { Self::None }, true)
-            }
-            _ => (Self::None, false),
-        };
-        *self = next;
-        if is_free { Target::Working } else { target }
-    }
-}
-
 /// A balancer, whatever its backends' type.
 pub trait Backends: Send + Sync {
-    /// The best backend outside `tried`. With `since`, one works only if it has answered since then.
-    fn target(&self, tried: &[NodeId], since: Option<Time>) -> Target;
-
-    /// Whether the backend has sent a response in this time, up to now.
-    fn has_answered_within(&self, backend: Backend, time: Duration) -> bool;
-
-    /// The backends that a moving request must avoid. `None` if no other is left outside `tried`.
-    fn unfit_for_move(&self, tried: &[NodeId]) -> Option<Vec<NodeId>>;
+    /// The best backend outside `tried`.
+    fn target(&self, tried: &[NodeId]) -> Target;
 
     /// Records a response that the layer has classified as a failure. `is_shed` says that it names a time for a retry.
-    fn record_error(&self, backend: Backend, may_eject: bool, is_shed: bool);
+    fn record_error(&self, backend: Backend, is_shed: bool);
 
-    /// Records a failed liveness check, for a request that has waited since `sent`.
-    fn record_unresponsive(&self, backend: Backend, sent: Time);
+    /// Records that a later attempt was answered while this backend was still silent.
+    fn record_overtaken(&self, backend: Backend);
 }
 
-/// One stay of a backend in the list. One that leaves and returns has other connections.
+/// The backend that a balancer has given to an attempt.
 #[derive(Clone, Copy, Debug)]
 pub struct Backend {
     /// The hash of its name.
     pub id: NodeId,
-    /// The address of its state, which a request in flight keeps in place.
+    /// The address of its state, which differs once it has left the list and returned.
     pub address: usize,
+    /// Whether the layer's classification may eject it.
+    pub may_eject: bool,
 }
 
 /// Where one request has been sent. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct Route(Arc<Mutex<History>>);
+pub struct Route(Arc<Shared>);
 
-/// The content of a [`Route`].
 #[derive(Debug, Default)]
-pub struct History {
-    /// The backends of the attempts, in order.
-    pub tried: Vec<NodeId>,
-    /// The balancer of the latest attempt, and when that began.
-    pub latest: Option<(Weak<dyn Backends>, Time)>,
-    /// The backend of the latest attempt.
-    pub backend: Option<Backend>,
-    /// The only backend that the request may go to.
-    pub required: Option<Backend>,
-    /// Whether the layer's classification may eject a backend.
-    pub may_eject: bool,
-    /// The attempt limit allows no further attempt.
-    pub(crate) is_last_attempt: bool,
-    /// The backends that were out of service or silent at the request's latest move.
-    pub avoided: Vec<NodeId>,
-    moving: Move,
-    /// The latest response asked this caller to slow down, so another backend is no remedy.
-    is_throttled: bool,
+struct Shared {
+    hedge_delay: Option<Duration>,
+    history: Mutex<History>,
 }
 
-thread_local! {
-    static CURRENT: Cell<Option<Route>> = const { Cell::new(None) };
-    /// It has no destructor, so a balancer without a retry layer reads it in one instruction.
-    static IS_OFFERED: Cell<bool> = const { Cell::new(false) };
+#[derive(Debug, Default)]
+struct History {
+    tried: Vec<NodeId>,
+    /// The balancer of the latest attempt.
+    balancer: Option<Weak<dyn Backends>>,
+    /// For each attempt, its backend while it waits for a response.
+    waiting: Vec<Option<Assignment>>,
+    latest: Ending,
+}
+
+#[derive(Debug)]
+struct Assignment {
+    balancer: Weak<dyn Backends>,
+    backend: Backend,
+}
+
+/// How an attempt ended.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum Ending {
+    #[default]
+    NoResponse,
+    Response,
+    /// The response asked this caller to slow down, so another backend is no remedy.
+    Throttled,
+}
+
+/// One attempt on a [`Route`].
+#[derive(Clone, Debug)]
+pub struct Attempt {
+    route: Route,
+    index: usize,
 }
 
 impl Route {
-    /// Whether [`take`](Self::take) may return a route.
-    #[inline]
-    pub fn is_offered() -> bool {
-        IS_OFFERED.with(Cell::get)
+    /// Creates the route of a request that is hedged after `hedge_delay`, if there is one.
+    pub fn new(hedge_delay: Option<Duration>) -> Self {
+        Self(Arc::new(Shared { hedge_delay, history: Mutex::default() }))
     }
 
-    /// The route of the request that a retry layer is sending on this thread. Only the outermost balancer gets it.
-    pub fn take() -> Option<Self> {
-        CURRENT.take()
-    }
-
-    /// Offers the route to a balancer that `send` calls.
-    pub fn offer<T>(&self, send: impl FnOnce() -> T) -> T {
-        self.lock().is_throttled = false;
-        let (outer, was_offered) = (CURRENT.replace(Some(self.clone())), IS_OFFERED.replace(true));
-        let result = send();
-        IS_OFFERED.set(was_offered);
-        CURRENT.set(outer);
-        result
-    }
-
-    /// A route that leads only to the backend of the latest attempt.
-    #[must_use]
-    pub fn to_same_backend(&self) -> Self {
-        let required = self.lock().backend;
-        Self(Arc::new(Mutex::new(History { required, ..History::default() })))
-    }
-
-    /// Tells the balancer that the latest attempt's response is a failure.
-    pub fn record_response(&self, failure: &Failure, is_throttled: bool) {
+    /// Begins the next attempt.
+    pub fn begin_attempt(&self) -> Attempt {
         let mut history = self.lock();
-        history.is_throttled = is_throttled;
-        if let (Some((balancer, _)), Some(backend), false) =
-            (history.balancer(), history.backend, is_throttled)
-        {
-            // After the first attempt, a response may be that of a hedge.
-            let may_eject = history.may_eject && history.tried.len() == 1;
-            balancer.record_error(backend, may_eject, failure.hint().is_some());
-        }
+        history.latest = Ending::NoResponse;
+        history.waiting.push(None);
+        Attempt { route: self.clone(), index: history.waiting.len() - 1 }
     }
 
-    /// Whether the latest attempt's backend has answered another request in this time, up to now. `None` without a balancer.
-    pub fn has_answered_within(&self, time: Duration) -> Option<bool> {
+    pub(crate) fn hedge_delay(&self) -> Option<Duration> {
+        self.0.hedge_delay
+    }
+
+    /// Where the next attempt would go.
+    pub(crate) fn target(&self) -> Target {
         let history = self.lock();
-        history.balancer().zip(history.backend).map(|((all, _), one)| all.has_answered_within(one, time))
-    }
-
-    /// Whether the request could leave its backend for one that answers.
-    pub fn has_alternative(&self) -> bool {
-        self.lock().unfit_for_move().is_some()
-    }
-
-    /// Notes that the latest attempt's backend has failed a liveness check. Returns whether the request moves.
-    pub fn record_unresponsive(&self, may_move: bool) -> bool {
-        let mut history = self.lock();
-        // The balancer counts a request that moves when its attempt is dropped.
-        if let Some(avoided) = history.unfit_for_move().filter(|_| may_move) {
-            (history.avoided, history.moving) = (avoided, Move::Leaving);
-            return true;
+        let Some(balancer) = history.balancer.as_ref().and_then(Weak::upgrade) else { return Target::Same };
+        match (balancer.target(&history.tried), history.latest) {
+            (_, Ending::Throttled) => Target::Same,
+            // The request has reached a server, even if the classifier knows that it had no effect.
+            (Target::Working, Ending::Response) => Target::Other,
+            (target, _) => target,
         }
-        if let Some(((balancer, sent), backend)) = history.balancer().zip(history.backend) {
-            balancer.record_unresponsive(backend, sent);
-        }
-        false
     }
 
-    /// Its content.
-    pub fn lock(&self) -> MutexGuard<'_, History> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Whether the next attempt would go to an untried backend.
+    pub(crate) fn has_untried(&self) -> bool {
+        matches!(self.target(), Target::Other | Target::Working)
     }
 
-    pub(crate) fn target(&self, failure: &Failure) -> Target {
-        let mut history = self.lock();
-        let target =
-            history.balancer().filter(|_| !history.is_throttled).map_or(Target::Same, |(balancer, start)| {
-                // The balancer does not see the layer's timeouts, so each backend may be frozen.
-                balancer.target(&history.tried, failure.is_timeout().then_some(start))
-            });
-        history.moving.adjust(target, failure)
+    fn lock(&self) -> MutexGuard<'_, History> {
+        self.0.history.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl History {
-    fn unfit_for_move(&self) -> Option<Vec<NodeId>> {
-        self.balancer().filter(|_| !self.is_last_attempt)?.0.unfit_for_move(&self.tried)
+impl Attempt {
+    /// Calls `visit` for each backend that the request has been sent to.
+    pub fn for_each_tried(&self, visit: impl FnMut(NodeId)) {
+        self.route.lock().tried.iter().copied().for_each(visit);
     }
 
-    fn balancer(&self) -> Option<(Arc<dyn Backends>, Time)> {
-        self.latest.as_ref().and_then(|(balancer, start)| Some((balancer.upgrade()?, *start)))
+    /// Notes the backend that a balancer has chosen.
+    pub fn assign(&self, balancer: Weak<dyn Backends>, backend: Backend) {
+        let mut history = self.route.lock();
+        history.tried.push(backend.id);
+        history.balancer = Some(balancer.clone());
+        history.waiting[self.index] = Some(Assignment { balancer, backend });
+    }
+
+    /// Notes that the attempt has ended without a response. The balancer has seen that itself.
+    pub fn end_without_response(&self) {
+        self.route.lock().waiting[self.index] = None;
+    }
+
+    /// Tells the balancer what the response says about its backend, and about the attempts that it has overtaken.
+    pub fn end_with_response(&self, verdict: Verdict, is_throttled: bool) {
+        let mut history = self.route.lock();
+        history.latest = if is_throttled { Ending::Throttled } else { Ending::Response };
+        let own = history.waiting[self.index].take();
+        if let Verdict::Failure(failure) = verdict {
+            let Some(own) = own.filter(|_| !is_throttled) else { return };
+            if let Some(balancer) = own.balancer.upgrade() {
+                balancer.record_error(own.backend, failure.hint().is_some());
+            }
+        } else if self.route.hedge_delay().is_some() {
+            for earlier in history.waiting[..self.index].iter_mut().filter_map(Option::take) {
+                if let Some(balancer) = earlier.balancer.upgrade() {
+                    balancer.record_overtaken(earlier.backend);
+                }
+            }
+        }
+    }
+
+    /// Whether [`with_current`](Self::with_current) may find an attempt.
+    #[inline]
+    pub fn has_current() -> bool {
+        HAS_CURRENT.with(Cell::get)
+    }
+
+    /// Runs `work` with the attempt that a retry layer is running on this thread. A balancer within `work` does not see it.
+    pub fn with_current<T>(work: impl FnOnce(Option<&Self>) -> T) -> T {
+        let scope = Scope::enter(None);
+        work(scope.outer.as_ref())
+    }
+
+    /// Makes this the current attempt during `work`.
+    pub fn as_current<T>(&self, work: impl FnOnce() -> T) -> T {
+        let _scope = Scope::enter(Some(self.clone()));
+        work()
+    }
+}
+
+thread_local! {
+    static CURRENT: Cell<Option<Attempt>> = const { Cell::new(None) };
+    /// It has no destructor, so a balancer without a retry layer reads it in one instruction.
+    static HAS_CURRENT: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Restores the thread's current attempt, also after a panic.
+struct Scope {
+    outer: Option<Attempt>,
+}
+
+impl Scope {
+    fn enter(attempt: Option<Attempt>) -> Self {
+        HAS_CURRENT.set(attempt.is_some());
+        Self { outer: CURRENT.replace(attempt) }
+    }
+}
+
+impl Drop for Scope {
+    fn drop(&mut self) {
+        HAS_CURRENT.set(self.outer.is_some());
+        CURRENT.set(self.outer.take());
     }
 }

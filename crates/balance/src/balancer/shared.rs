@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
-use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use quorate_driver::handle::{Observer, Stop, Task};
@@ -46,10 +45,6 @@ pub(crate) struct Shared<T> {
 impl<T> Shared<T> {
     pub(crate) fn registry(&self) -> MutexGuard<'_, Registry<T>> {
         lock(&self.registry)
-    }
-
-    pub(super) fn slot(&self, backend: route::Backend) -> Option<Arc<Slot<T>>> {
-        self.registry().slot(backend)
     }
 
     pub(super) fn maintenance(&self) -> &Task {
@@ -140,13 +135,7 @@ impl<T> Shared<T> {
         }
     }
 
-    /// Records an error that the request may have caused.
-    pub(crate) fn record_error(&self, slot: &Arc<Slot<T>>, is_counted: bool) {
-        let failures = self.registry().record_error(self.clock.now(), slot, is_counted, &self.config);
-        (0..failures.unwrap_or(0)).for_each(|_| self.record_failure(slot));
-    }
-
-    /// Records that the caller gave up on a request that had waited since `sent`, or on its liveness check.
+    /// Records that the caller gave up on a request that had waited since `sent`.
     pub(crate) fn record_abandoned(&self, slot: &Arc<Slot<T>>, sent: Time) {
         if !self.config.silence_max.is_zero() {
             let failures = self.registry().record_abandoned(self.clock.now(), slot, sent, &self.config);
@@ -172,33 +161,27 @@ impl<T> Shared<T> {
 }
 
 impl<T: Send + Sync> Backends for Shared<T> {
-    fn target(&self, tried: &[NodeId], since: Option<Time>) -> Target {
-        self.registry().target(self.clock.now(), tried, since, &self.config)
+    fn target(&self, tried: &[NodeId]) -> Target {
+        self.registry().target(self.clock.now(), tried, &self.config)
     }
 
-    fn has_answered_within(&self, backend: route::Backend, time: Duration) -> bool {
-        let (Some(slot), now) = (self.slot(backend), self.clock.now()) else { return false };
-        self.registry().answered_at(now, &slot, &self.config).is_some_and(|at| now.since(at) < time)
-    }
-
-    fn unfit_for_move(&self, tried: &[NodeId]) -> Option<Vec<NodeId>> {
-        self.registry().unfit_for_move(self.clock.now(), |id| tried.contains(&id), &self.config)
-    }
-
-    fn record_error(&self, backend: route::Backend, may_eject: bool, is_shed: bool) {
-        let Some(slot) = self.slot(backend) else { return };
+    fn record_error(&self, backend: route::Backend, is_shed: bool) {
+        let mut registry = self.registry();
+        let Some(slot) = registry.slot(backend) else { return };
         // A backend that sheds a burst is working.
-        let is_burst = is_shed && !self.registry().keeps_shedding(self.clock.now(), &slot, &self.config);
-        if may_eject && !is_burst {
-            Self::record_error(self, &slot, true);
-        } else {
-            self.registry().record_rejection(self.clock.now(), &slot, &self.config);
+        let is_burst = is_shed && !registry.keeps_shedding(self.clock.now(), &slot, &self.config);
+        if !backend.may_eject || is_burst {
+            return registry.record_rejection(self.clock.now(), &slot, &self.config);
         }
+        registry.retract_success(&slot);
+        drop(registry);
+        self.record_failure(&slot);
     }
 
-    fn record_unresponsive(&self, backend: route::Backend, sent: Time) {
-        if let Some(slot) = self.slot(backend) {
-            self.record_abandoned(&slot, sent);
+    fn record_overtaken(&self, backend: route::Backend) {
+        let slot = self.registry().slot(backend);
+        if let Some(slot) = slot {
+            self.record_failure(&slot);
         }
     }
 }

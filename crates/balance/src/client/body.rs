@@ -19,7 +19,7 @@ use super::transport::Incoming;
 use super::{BoxError, ClientError, Endpoint};
 use crate::Pick;
 use crate::balancer::lock;
-use crate::retry::{Classifier, Origin};
+use crate::retry::Classifier;
 
 /// The body of a [`Client`](super::Client)'s response. The request is in flight until the body ends or is dropped.
 ///
@@ -46,7 +46,6 @@ pub(super) struct Terms {
     pub(super) attempts: u32,
     pub(super) is_grpc: bool,
     pub(super) classify: Classifier,
-    pub(super) origin: Origin,
 }
 
 /// Why a body ended early.
@@ -120,7 +119,7 @@ impl Open {
     fn record_trailers(&mut self, trailers: &http::HeaderMap) {
         if !self.is_expired() {
             let verdict = (self.terms.classify)(StatusCode::OK, trailers);
-            self.pick.record_verdict(verdict, StatusCode::OK, trailers, self.terms.origin);
+            self.pick.record_verdict(verdict, StatusCode::OK, trailers);
         }
     }
 

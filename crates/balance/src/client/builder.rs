@@ -46,9 +46,7 @@ enum Kind {
     Plain,
     Tls,
     Custom,
-    /// With the client's own timeout.
-    #[cfg_attr(not(feature = "reqwest"), expect(dead_code))]
-    Reqwest(Option<Duration>),
+    Reqwest,
 }
 
 impl Builder {
@@ -59,13 +57,16 @@ impl Builder {
 
     /// Sets [`ClientConfig::timeout`], the limit for all attempts.
     ///
-    /// A slow attempt may take all of it, unless you also set [`attempt_timeout`](Self::attempt_timeout).
+    /// A slow attempt may take all of it, unless you also set [`attempt_timeout`](Self::attempt_timeout). It also applies to gRPC
+    /// calls without a deadline, which otherwise have no limit.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         (self.config.timeout, self.config.chosen.timeout) = (timeout, true);
         self
     }
 
-    /// Sets [`ClientConfig::attempt_timeout`], the limit for a backend's silence.
+    /// Sets [`ClientConfig::attempt_timeout`], which cancels an attempt whose backend is silent for so long.
+    ///
+    /// It replaces hedging. By default no attempt is cancelled before its call ends.
     pub fn attempt_timeout(mut self, timeout: Duration) -> Self {
         (self.config.attempt_timeout, self.config.chosen.attempt_timeout) = (timeout, true);
         self
@@ -145,11 +146,12 @@ impl Builder {
     ///
     /// The backend's address replaces the URL's host, so it is also the name for TLS and, unless the request has one, for
     /// the `Host` header. With an https [`origin`](Self::origin), a request for an http URL fails.
+    ///
+    /// reqwest does not show the client's own timeout, so it cannot extend the call's. For more than 30 s, set [`timeout`](Self::timeout).
     #[cfg(feature = "reqwest")]
     pub fn reqwest(self, client: super::reqwest::Client) -> Self {
-        use quorate_resilience::http_middleware::internal;
-        let (kind, service) = (Kind::Reqwest(internal::client_timeout(&client)), internal::Reqwest(client));
-        Self { kind, ..self.transport(move |_| service.clone()) }
+        let service = quorate_resilience::http_middleware::internal::Reqwest(client);
+        Self { kind: Kind::Reqwest, ..self.transport(move |_| service.clone()) }
     }
 
     /// Creates a client for a fixed list of `host:port` addresses, or [`Backend`]s of them.
@@ -239,7 +241,7 @@ impl Builder {
             is_http2_only,
         } = self;
         config.check()?;
-        config.yield_defaults(if let Kind::Reqwest(timeout) = kind { timeout } else { None });
+        config.resolve_timeouts();
         let (scheme, name) = match origin {
             Some(origin) => parse_origin(&origin).map(|(scheme, name)| (scheme, Some(name)))?,
             None => (scheme, None),
@@ -260,7 +262,7 @@ impl Builder {
             None => Balancer::new(config.balancer.clone())?,
         };
         let retrier = Retrier::new(balancer, config.attempts, config.budget)?.classify_with(classify);
-        let (has_tls, is_reqwest) = (kind != Kind::Plain, matches!(kind, Kind::Reqwest(_)));
+        let (has_tls, is_reqwest) = (kind != Kind::Plain, kind == Kind::Reqwest);
         let is_direct = matches!(kind, Kind::Plain | Kind::Tls);
         let dialer = Arc::new(Dialer { connect, config, scheme, name, has_tls, is_direct, is_reqwest });
         let shared =

@@ -5,14 +5,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use http::request::Parts;
-use http::{Response, Version};
+use http::{Method, Response, Version};
 use quorate_resilience::http_middleware::internal::{self, Replay, Summary};
 use quorate_resilience::{Failure, NoRetry, Outcome};
 use quorate_ring::KeyHash;
 use tokio::time::{Instant, timeout_at};
 
-use super::attempt::Failed;
 use super::endpoint::Dialer;
+use super::race::Failed;
 use super::{ClientConfig, ClientError, Endpoint, ResponseBody};
 use crate::Tried;
 use crate::retry::{Retrier, Retries};
@@ -71,8 +71,8 @@ impl Shared {
             } || (self.is_idempotent)(&head);
             let mut tried = Tried::new();
             tried.key = (self.key)(&head);
-            self.dialer
-                .check_scheme(&mut head.uri)
+            check_path(&head)
+                .and_then(|()| self.dialer.check_scheme(&mut head.uri))
                 .map_err(|problem| Summary::not_started(is_grpc).because(problem))?;
             let mut call = Call {
                 shared: &self,
@@ -92,6 +92,15 @@ impl Shared {
     }
 }
 
+/// `http` parses `orders` as a host without a path, which only CONNECT may use (RFC 9112, section 3.2.3).
+fn check_path(head: &Parts) -> Result<(), &'static str> {
+    let is_only_host = head.uri.scheme().is_none() && head.uri.authority().is_some();
+    if is_only_host && head.method != Method::CONNECT {
+        return Err("the URI must start with `/` or with a scheme, as in `/orders` or `http://shop/orders`");
+    }
+    Ok(())
+}
+
 impl Call<'_> {
     /// The time by which the response head must arrive. For a gRPC call without a limit, it stays ahead of the clock.
     pub(super) fn deadline(&self) -> Instant {
@@ -102,15 +111,13 @@ impl Call<'_> {
         }
     }
 
-    /// The limit that the user has set for all attempts.
+    /// The limit for all attempts. A gRPC call may be a quiet stream, so it has none by default.
     pub(super) fn limit(&self) -> Option<Duration> {
-        let of_config = self.config.chosen.timeout.then_some(self.config.timeout);
-        self.caller_deadline.map(|deadline| deadline - self.start).or(of_config)
-    }
-
-    /// Whether the default `attempt_timeout` must not end an attempt. A gRPC call may be a quiet stream.
-    pub(super) fn is_patient(&self) -> bool {
-        !self.config.chosen.attempt_timeout && (self.is_grpc || self.limit().is_some())
+        match self.caller_deadline {
+            Some(deadline) => Some(deadline - self.start),
+            None if self.is_grpc && !self.config.chosen.timeout => None,
+            None => Some(self.config.timeout),
+        }
     }
 
     pub(super) fn may_repeat(&self, outcome: Outcome) -> bool {
@@ -125,6 +132,9 @@ impl Call<'_> {
                 timeout_at(self.deadline().min(self.start + self.config.attempt_timeout), balancer.ready())
                     .await;
         }
+        if self.is_idempotent && self.config.user_attempt_timeout().is_none() {
+            self.retries.enable_hedges(self.limit());
+        }
         let (mut next, mut retry_until) = (self.retries.pick(), self.deadline());
         if retry_until <= Instant::now() {
             let cause = next.map_or_else(Into::into, |_| internal::timed_out(retry_until - self.start));
@@ -133,7 +143,7 @@ impl Call<'_> {
         loop {
             self.attempts += 1;
             let failed = match next {
-                Ok(pick) => match self.attempt(pick).await {
+                Ok(pick) => match self.race(pick).await {
                     Ok(response) => return Ok(response),
                     Err(failed) => failed,
                 },

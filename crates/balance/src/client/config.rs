@@ -9,8 +9,7 @@ use crate::{Config, Error, Policy};
 ///
 /// With serde, each field is optional, unknown fields are errors, and durations are text such as `"250ms"`.
 ///
-/// The default of one timeout never cuts a request short of a limit that you chose. Assigning a field its default value
-/// is no choice; use a file or the [builder](super::Builder::attempt_timeout) for that.
+/// The [manual](crate::manual::client#timeouts-and-retries) shows how the timeouts work together.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Deserialize), serde(from = "file::File"))]
 #[non_exhaustive]
@@ -23,10 +22,11 @@ pub struct ClientConfig {
     /// body. A request's `grpc-timeout` replaces it, and covers the response body too. Default: 30 s, or
     /// `attempt_timeout` if that is longer, and none for gRPC.
     pub timeout: Duration,
-    /// How long a backend may be silent before the response head, or within a body of known length, 1 ms to 1 day. A
-    /// shorter one leaves a frozen backend sooner, but also a slow one. It does not end a gRPC call that has a deadline and
-    /// cannot be retried. Default: 10 s, which does not end a gRPC call or a request with a timeout of yours; see the
-    /// [manual](crate::manual::client#timeouts).
+    /// How long a backend may be silent before the response head, or within a body of known length, 1 ms to 1 day. The attempt is
+    /// then cancelled. A shorter one leaves a frozen backend sooner, but also a slow one.
+    ///
+    /// By default there is none, and slow attempts are hedged. The field then holds 10 s, so assigning it 10 s changes nothing. To
+    /// cancel attempts after exactly 10 s, use a file or the [builder](super::Builder::attempt_timeout).
     pub attempt_timeout: Duration,
     /// Time to resolve, connect and finish the TLS handshake, 1 ms to 1 day. At most half of `attempt_timeout` is used.
     /// Your own transport has its own setting. Default: 3 s.
@@ -38,8 +38,7 @@ pub struct ClientConfig {
     /// within 20 s. One without streams is closed after 90 s. Zero sends no pings. Your own transport has its
     /// own setting. Default: 5 minutes, the shortest that gRPC servers accept by default.
     pub keepalive_interval: Duration,
-    /// The retry budget. A retry on an untried backend whose latest attempt did not fail is free, so the budget limits the
-    /// load on failing backends but does not stop failover.
+    /// The retry budget. Each retry or hedge of a request that may have reached a server is charged to it.
     pub budget: BudgetConfig,
     /// Bytes of each request body that are kept for retries. A longer body is sent, but only once. Default: 1 MiB.
     pub replay_limit: usize,
@@ -91,16 +90,19 @@ impl ClientConfig {
         self.balancer.check()
     }
 
-    /// Notes the user's timeouts, and raises the defaults to them. `of_transport` is the transport's own limit for an attempt.
-    pub(super) fn yield_defaults(&mut self, of_transport: Option<Duration>) {
+    /// Notes the fields that the user has changed, and lets a long attempt timeout extend the default call timeout.
+    pub(super) fn resolve_timeouts(&mut self) {
         let default = Self::default();
         self.chosen.timeout |= self.timeout != default.timeout;
         self.chosen.attempt_timeout |= self.attempt_timeout != default.attempt_timeout;
         if !self.chosen.timeout {
-            let of_transport = of_transport.unwrap_or_default().min(DAY);
-            self.timeout = self.timeout.max(self.attempt_timeout).max(of_transport);
-            self.chosen.timeout = of_transport > self.attempt_timeout;
+            self.timeout = self.timeout.max(self.attempt_timeout);
         }
+    }
+
+    /// The attempt timeout, if the user has set one.
+    pub(super) fn user_attempt_timeout(&self) -> Option<Duration> {
+        self.chosen.attempt_timeout.then_some(self.attempt_timeout)
     }
 }
 

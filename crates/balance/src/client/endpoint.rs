@@ -7,13 +7,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use http::header::{CONNECTION, HOST};
+use http::header::HOST;
 use http::request::Parts;
 use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{Extensions, HeaderName, HeaderValue, Response, Uri, Version};
 use hyper_util::client::legacy::{self, connect::HttpInfo};
-use quorate_resilience::http_middleware::internal::{Check, causes};
-use tokio::time::{Instant, timeout, timeout_at};
+use quorate_resilience::http_middleware::internal::causes;
 
 use super::ClientConfig;
 use super::transport::{Connect, Transport, valid_host};
@@ -47,8 +46,6 @@ pub(super) struct Dialer {
 }
 
 pub(super) const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
-/// A check that has not been sent by then is waiting for a free stream.
-const QUEUED_MAX: Duration = Duration::from_secs(2);
 const USED_PORTS_MAX: usize = 1024;
 /// After this much abandoned waiting, a connection may be dead.
 const ABANDONED_MAX: Duration = Duration::from_secs(1);
@@ -101,9 +98,9 @@ impl Endpoint {
 
     /// Completes the URI. Over HTTP/2, `Host` must equal `:authority` (RFC 9113, section 8.3.1). Another transport may take
     /// its address or TLS name from the URI, so there `Host` yields, as a malformed one does.
-    pub(super) fn address(&self, head: &mut Parts, transport: &Transport) {
+    pub(super) fn address(&self, head: &mut Parts) {
         head.uri = self.uri(&head.uri);
-        let is_http2 = head.version == Version::HTTP_2 || transport.chooses_http2.get() == Some(&true);
+        let is_http2 = head.version == Version::HTTP_2;
         let is_https = head.uri.scheme() == Some(&Scheme::HTTPS);
         let must_yield = is_http2 && !self.0.dialer.is_direct
             || (is_http2 || is_https) && valid_host(&head.headers).is_none();
@@ -120,59 +117,8 @@ impl Endpoint {
         }
     }
 
-    /// Whether `Host` can stay only over HTTP/1.1, and the transport has not shown its choice.
-    pub(super) fn needs_version(&self, request: &Parts, transport: &Transport) -> bool {
-        let differs =
-            |host: &HeaderValue| self.uri(&request.uri).authority().is_some_and(|it| host != it.as_str());
-        !self.0.dialer.is_direct
-            && request.version != Version::HTTP_2
-            && transport.chooses_http2.get().is_none()
-            && request.headers.get(HOST).is_some_and(differs)
-    }
-
-    /// Learns with `OPTIONS /` which version of HTTP a user's transport chooses.
-    pub(super) async fn learn_version(&self, request: &Parts, transport: &Transport, deadline: Instant) {
-        let mut check = self.check_beside(request).request().0;
-        check.headers_mut().remove(HOST);
-        let (uri, limit) = (check.uri().clone(), self.0.dialer.config.connect_timeout);
-        if let Ok(Ok(response)) =
-            timeout_at(deadline.min(Instant::now() + limit), transport.send(check)).await
-        {
-            self.note_connection(&response);
-            let is_http2 = response.version() == Version::HTTP_2 && is_from(&uri, response.extensions());
-            transport.chooses_http2.get_or_init(|| is_http2);
-        }
-    }
-
-    fn check_beside(&self, request: &Parts) -> Check {
-        let mut head = request.clone();
-        self.address(&mut head, &self.transport());
-        Check::beside(&head)
-    }
-
     pub(super) fn transport(&self) -> Arc<Transport> {
         self.0.transport.load_full()
-    }
-
-    /// Whether the server answers on `transport`, or on a new one if slow requests have taken all its streams.
-    pub(super) async fn answers(&self, transport: &Arc<Transport>, request: &Parts) -> bool {
-        if transport.shares_check().await {
-            return true;
-        }
-        let check = self.check_beside(request);
-        let (request, upload) = check.request();
-        let mut sending = transport.send(request);
-        let result = match timeout(QUEUED_MAX, &mut sending).await {
-            Ok(result) => result,
-            Err(_) if upload.was_read() => sending.await,
-            Err(_) => {
-                self.reconnect(transport);
-                // New requests could fill the replacement too.
-                let State { address, dialer, .. } = &*self.0;
-                (dialer.connect)(address, &dialer.config).send(check.request().0).await
-            }
-        };
-        result.map(|response| transport.note_answer(response.version())).is_ok()
     }
 
     /// Replaces `suspect` and its idle connections, unless another request has done so. Requests in flight continue.
@@ -205,18 +151,6 @@ impl Endpoint {
         local_port(&details).is_some_and(|port| lock(&self.0.used_ports).remove(&port))
     }
 
-    /// Uses up the stale connections in reqwest's pool with `OPTIONS /`, so that they cost the request no attempts.
-    pub(super) async fn close_stale_connections(&self, request: &Parts, deadline: Instant) {
-        let Dialer { config, is_reqwest, .. } = &*self.0.dialer;
-        let (end, mut is_stale) = (deadline.min(Instant::now() + config.connect_timeout), *is_reqwest);
-        while is_stale {
-            let mut check = self.check_beside(request).request().0;
-            check.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
-            let result = timeout_at(end, self.transport().send(check)).await;
-            is_stale = result.is_ok_and(|result| result.is_err_and(|error| self.is_stale(&*error)));
-        }
-    }
-
     /// Replaces a transport that only callers' own timeouts have tested. Its HTTP/2 connection may be dead.
     pub(super) fn note_abandoned(&self, transport: &Arc<Transport>, waited: Duration) {
         let mut abandoned = lock(&self.0.abandoned);
@@ -227,17 +161,6 @@ impl Endpoint {
             self.reconnect(transport);
         }
     }
-}
-
-/// False if reqwest has followed a redirect to another server.
-#[cfg_attr(not(feature = "reqwest"), expect(unused_variables))]
-fn is_from(uri: &Uri, response: &Extensions) -> bool {
-    #[cfg(feature = "reqwest")]
-    if let Some(reached) = response.get::<super::reqwest::Url>() {
-        return super::reqwest::Url::parse(&uri.to_string())
-            .is_ok_and(|asked| asked.origin() == reached.origin());
-    }
-    true
 }
 
 fn local_port(extensions: &Extensions) -> Option<u16> {

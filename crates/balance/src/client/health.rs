@@ -4,9 +4,10 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::{Arc, Once};
 
+use bytes::Bytes;
+use http::header::{CONTENT_TYPE, TE};
 use http::{HeaderMap, Request, Uri, Version};
 use http_body::Body;
-use quorate_resilience::http_middleware::internal::Check;
 
 use super::transport::Transport;
 use super::{BoxError, Endpoint, ReplayBody};
@@ -57,7 +58,7 @@ impl HealthCheck {
         let version = if is_http2 { Version::HTTP_2 } else { Version::HTTP_11 };
         let request = match &self {
             Self::Http(uri) => Request::get(endpoint.uri(uri)).version(version).body(ReplayBody::default())?,
-            Self::Grpc(service, _) => Check::grpc(&endpoint.uri(&Uri::default()), service).request().0,
+            Self::Grpc(service, _) => grpc_request(endpoint, service)?,
         };
         let response = transport.send(request).await?;
         endpoint.note_connection(&response);
@@ -85,6 +86,18 @@ impl HealthCheck {
             Self::Grpc(..) => head.status.is_success() && start.get(5..) == Some(&[0x08, 1]),
         })
     }
+}
+
+/// `service` has at most 127 bytes.
+fn grpc_request(endpoint: &Endpoint, service: &str) -> http::Result<Request<ReplayBody>> {
+    // No compression, the message's length, and field 1 as a string.
+    let prefix = [0, 0, 0, 0, service.len() as u8 + 2, 0x0a, service.len() as u8];
+    let message = Bytes::from([&prefix, service.as_bytes()].concat());
+    Request::post(endpoint.uri(&Uri::from_static("/grpc.health.v1.Health/Check")))
+        .version(Version::HTTP_2)
+        .header(CONTENT_TYPE, "application/grpc")
+        .header(TE, "trailers")
+        .body(message.into())
 }
 
 impl Drop for Suspect<'_> {

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -18,7 +18,6 @@ use hyper_util::client::legacy::connect::{Connection, HttpConnector};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use quorate_resilience::http_middleware::internal::timed_out;
 use tokio::net::TcpStream;
-use tokio::time::{Instant, sleep};
 use tower_service::Service;
 
 use super::{BoxError, BoxFuture, ClientConfig, ReplayBody};
@@ -29,19 +28,14 @@ pub(super) type Sending = BoxFuture<Result<Response<Incoming>, BoxError>>;
 
 /// The default of gRPC proposal A8.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
-const SHARED_WITHIN: Duration = Duration::from_millis(250);
 /// How many values of `Host` keep connections of their own.
 const HOSTS_MAX: usize = 64;
 
 /// Sends requests to one backend.
 pub(super) struct Transport {
     send: Box<SendFn>,
-    /// The time and version of the latest response.
-    answered: Mutex<Option<(Instant, Version)>>,
-    /// When the latest liveness check began.
-    checked: Mutex<Option<Instant>>,
-    /// Whether a user's transport has chosen HTTP/2 for a request that left it the choice.
-    pub(super) chooses_http2: OnceLock<bool>,
+    /// The version of the latest response.
+    version: Mutex<Option<Version>>,
 }
 
 type SendFn = dyn Fn(&Transport, Request<ReplayBody>) -> Sending + Send + Sync;
@@ -60,45 +54,21 @@ pub struct Connector {
 
 impl Transport {
     fn new(send: impl Fn(&Self, Request<ReplayBody>) -> Sending + Send + Sync + 'static) -> Self {
-        Self {
-            send: Box::new(send),
-            answered: Mutex::default(),
-            checked: Mutex::default(),
-            chooses_http2: OnceLock::new(),
-        }
+        Self { send: Box::new(send), version: Mutex::default() }
     }
 
     pub(super) fn send(&self, request: Request<ReplayBody>) -> Sending {
         (self.send)(self, request)
     }
 
-    pub(super) fn note_answer(&self, version: Version) {
-        *lock(&self.answered) = Some((Instant::now(), version));
-    }
-
-    pub(super) fn has_answered(&self, since: Instant) -> bool {
-        lock(&self.answered).is_some_and(|(at, _)| at >= since)
-    }
-
-    pub(super) fn is_http2(&self) -> bool {
-        lock(&self.answered).is_some_and(|(_, version)| version == Version::HTTP_2)
+    pub(super) fn note_version(&self, version: Version) {
+        *lock(&self.version) = Some(version);
     }
 
     fn may_use_http2(&self, request: &Request<ReplayBody>) -> bool {
         request.version() == Version::HTTP_2
             || request.uri().scheme() == Some(&Scheme::HTTPS)
-                && lock(&self.answered).is_none_or(|(_, version)| version == Version::HTTP_2)
-    }
-
-    /// Waits briefly for a liveness check that has just begun. Returns whether that makes another needless.
-    pub(super) async fn shares_check(&self) -> bool {
-        let now = Instant::now();
-        let Some(began) = lock(&self.checked).replace(now).filter(|began| now - *began < SHARED_WITHIN)
-        else {
-            return false;
-        };
-        sleep(SHARED_WITHIN).await;
-        self.has_answered(began)
+                && lock(&self.version).is_none_or(|version| version == Version::HTTP_2)
     }
 
     pub(super) fn from_service<S, B>(service: S) -> Self

@@ -11,7 +11,6 @@ use quorate_resilience::http_middleware::{BodyEnd, ByStatus, GuardedBody};
 use tower_service::Service;
 
 use super::{Balance, BoxError, ResponseFuture};
-use crate::retry::Origin;
 use crate::{Balancer, Pick, Policy};
 
 /// A [`Balance`] for HTTP whose requests are in flight until the response body ends; see [`Balance::until_body_ends`].
@@ -35,12 +34,7 @@ impl<T: Send + Sync + 'static> Pick<T> {
             BodyEnd::Failed => self.failure(),
             // With affinity, one session's bad requests would look like a fault of its backend.
             BodyEnd::Trailers(trailers) if trailers.contains_key("grpc-status") && !self.has_affinity() => {
-                self.record_verdict(
-                    ByStatus::classify(StatusCode::OK, trailers),
-                    StatusCode::OK,
-                    trailers,
-                    Origin::default(),
-                );
+                self.record_verdict(ByStatus::classify(StatusCode::OK, trailers), StatusCode::OK, trailers);
             }
             _ => {}
         })

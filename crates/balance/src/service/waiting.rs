@@ -3,7 +3,7 @@
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use quorate_resilience::route::Route;
+use quorate_resilience::route::Attempt;
 use tokio::sync::futures::OwnedNotified;
 use tower_service::Service;
 
@@ -19,7 +19,7 @@ pub(super) struct Waiting<S: Service<R>, R> {
     /// The latest error of a backend's `poll_ready`.
     error: Option<BoxError>,
     routes_changed: Pin<Box<OwnedNotified>>,
-    route: Option<Route>,
+    attempt: Option<Attempt>,
 }
 
 impl<S: Service<R, Error: Into<BoxError>> + Clone, R> Waiting<S, R> {
@@ -30,10 +30,12 @@ impl<S: Service<R, Error: Into<BoxError>> + Clone, R> Waiting<S, R> {
         mut pick: Pick<S>,
         backend: S,
         readiness: Poll<Result<(), BoxError>>,
-        route: Option<Route>,
+        attempt: Option<Attempt>,
     ) -> Box<Self> {
         let mut tried = service.history(&request);
-        route.iter().for_each(|route| route.lock().tried.iter().for_each(|id| tried.insert(*id)));
+        if let Some(attempt) = &attempt {
+            attempt.for_each_tried(|id| tried.insert(id));
+        }
         tried.insert(pick.slot.id);
         let (candidates, error) = match readiness {
             Poll::Ready(Err(error)) => {
@@ -43,7 +45,7 @@ impl<S: Service<R, Error: Into<BoxError>> + Clone, R> Waiting<S, R> {
             _ => (vec![(pick, backend)], None),
         };
         let routes_changed = Box::pin(service.balancer.routes_changed());
-        Box::new(Self { service, request: Some(request), candidates, tried, error, routes_changed, route })
+        Box::new(Self { service, request: Some(request), candidates, tried, error, routes_changed, attempt })
     }
 
     /// Sends the request to the first backend that is ready.
@@ -52,9 +54,8 @@ impl<S: Service<R, Error: Into<BoxError>> + Clone, R> Waiting<S, R> {
         while self.routes_changed.as_mut().poll(context).is_ready() {
             self.routes_changed.set(balancer.routes_changed());
         }
-        let is_required = self.route.as_ref().is_some_and(|route| route.lock().required.is_some());
-        self.candidates.retain(|(pick, _)| is_required || balancer.is_usable(pick));
-        let is_sticky = is_required || self.tried.key.is_some() && balancer.policy() == Policy::Affinity;
+        self.candidates.retain(|(pick, _)| balancer.is_usable(pick));
+        let is_sticky = self.tried.key.is_some() && balancer.policy() == Policy::Affinity;
         let mut at = 0;
         while at < if is_sticky { 1 } else { CANDIDATES_MAX } {
             if at == self.candidates.len() {
@@ -79,7 +80,8 @@ impl<S: Service<R, Error: Into<BoxError>> + Clone, R> Waiting<S, R> {
                 self.error = Some(error.into());
             } else {
                 let request = self.request.take().expect("the caller replaces this state once it has sent");
-                return Poll::Ready(Ok(self.service.send(pick, backend, request, self.route.as_ref())));
+                self.service.note_pick(&pick, &request, self.attempt.as_ref());
+                return Poll::Ready(Ok(State::send(pick, backend, request)));
             }
         }
         Poll::Pending

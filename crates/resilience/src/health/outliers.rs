@@ -28,9 +28,11 @@ impl Health {
             })
             .collect();
         for (node, endpoint) in &mut self.endpoints {
-            // `worst` is still sorted by node. Too few calls to judge are healthy only if none failed.
+            // `worst` is still sorted by node.
             let is_outlier = worst.binary_search_by_key(node, |(node, _)| *node).is_ok();
-            endpoint.end_interval(if counted(endpoint) { !is_outlier } else { endpoint.failures == 0 });
+            // Too few calls to judge are healthy only if none failed. A quiet interval does not end a run of failures.
+            let has_no_failures = endpoint.failures == 0 && endpoint.failures_in_a_row == 0;
+            endpoint.end_interval(if counted(endpoint) { !is_outlier } else { has_no_failures });
         }
         worst.sort_by(|(_, left), (_, right)| left.total_cmp(right));
         for (node, _) in worst {

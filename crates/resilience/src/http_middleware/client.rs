@@ -2,9 +2,9 @@
 
 pub(super) mod body;
 pub(super) mod error;
-pub(super) mod liveness;
 pub(super) mod proof;
 pub(super) mod replay;
+mod routed;
 #[cfg(feature = "reqwest")]
 pub(super) mod with_reqwest;
 
@@ -17,13 +17,13 @@ use std::time::Duration;
 
 use http::{Request, Response};
 use hyper_util::client::legacy::connect::{CaptureConnection, capture_connection};
-use pin_project_lite::pin_project;
 use quorate_core::{InvalidConfig, Outcome};
 use tower_layer::Layer;
 use tower_service::Service;
 
+use self::routed::Routed;
 use super::{ByStatus, Classifier, ClientError, ReplayBody, ReplayLayer};
-use crate::route::Route;
+use crate::route::{Route, hedge_delay};
 use crate::{
     BudgetConfig, CallError, Failure, Judge, Pipeline, PipelineLayer, PipelineService, RetryBudget,
     RetryConfig, RetryPolicy, StageError, Stages, TokioClock, Verdict,
@@ -34,7 +34,7 @@ type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 const REPLAY_LIMIT: usize = 1 << 20;
 const TIMEOUT: Duration = Duration::from_secs(30);
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
+const ATTEMPTS: u32 = 3;
 
 /// A tower layer that retries an HTTP client's requests where RFC 9110, section 9.2.2, allows it.
 ///
@@ -50,6 +50,8 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 ///
 /// - A request is idempotent if its method is GET, HEAD, OPTIONS, TRACE, PUT or DELETE, or if it has an `Idempotency-Key`
 ///   header. It is retried after an error, a timeout or a status that [`ByStatus`] calls transient.
+/// - If an idempotent request has no response after a third of its time, and at least 10 s, another attempt starts beside it.
+///   The first response wins.
 /// - Any other request is retried only with proof that it was not sent.
 /// - No retry starts before `Retry-After`. If that is too late, the response is returned at once.
 /// - When retries stop, the last response is returned as `Ok`, whatever its status.
@@ -68,11 +70,20 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug)]
 pub struct ClientLayer {
     pipelines: Pipelines,
-    /// The default stages without their timeouts: for requests with a limit of their own, and for other gRPC calls.
-    without_timeouts: Option<Arc<[Pipelines; 2]>>,
+    /// `None` with the user's own stages.
+    defaults: Option<Arc<Defaults>>,
     /// The user's limit for all attempts.
     limit: Option<Duration>,
     classify: Classifier,
+}
+
+/// The default stages without their timeout.
+#[derive(Debug)]
+struct Defaults {
+    /// For requests that bring their deadline.
+    with_deadline: Pipelines,
+    /// For gRPC calls without a deadline. No retry starts after 30 s, so that `Retry-After` cannot hold a call for ever.
+    without_deadline: Pipelines,
 }
 
 /// The same stages for other requests and for idempotent ones.
@@ -94,22 +105,19 @@ impl Pipelines {
 }
 
 impl ClientLayer {
-    /// Creates a layer that makes up to 3 attempts of 10 s each within 30 s, with the default backoff and retry budget.
+    /// Creates a layer that makes up to 3 attempts within 30 s, with the default backoff and retry budget.
     ///
-    /// These timeouts yield to a longer one of a reqwest request or of an inner `reqwest::Client`, and do not apply to gRPC calls through
-    /// [`with_body`](Self::with_body). An attempt then ends early only to move from a silent backend of a `Balance` to
-    /// another, or if its server answers nothing for 6 minutes. Set a deadline on each unary call, and keepalive on the channel.
+    /// A longer timeout of a reqwest request replaces the 30 s. So does a `grpc-timeout` with [`with_body`](Self::with_body), where a
+    /// gRPC call without one has no limit. Set a deadline on each unary call, and keepalive on the channel.
     /// The layer has no circuit breaker, because one client may call many servers.
     ///
-    /// If another kind of inner service has a timeout of its own, use [`with_timeout`](Self::with_timeout).
+    /// The layer cannot see a timeout of its inner service, such as a `reqwest::Client`. For more than 30 s, use
+    /// [`with_timeout`](Self::with_timeout).
     pub fn new() -> Self {
         Self::with_defaults(None)
     }
 
-    /// Like [`new`](Self::new), but all attempts end after `limit`, and one slow attempt may take all of it.
-    ///
-    /// Use it whenever an inner service has a timeout of its own, which the layer cannot see. Only a `grpc-timeout` replaces the limit.
-    /// Around a `Balance`, an idempotent request still leaves a frozen backend, except in the form for a body that is `Clone`.
+    /// Like [`new`](Self::new), but all attempts end after `limit`. Only a `grpc-timeout` replaces the limit.
     ///
     /// # Errors
     ///
@@ -123,20 +131,27 @@ impl ClientLayer {
     fn with_defaults(limit: Option<Duration>) -> Self {
         let budget = Arc::new(RetryBudget::new(BudgetConfig::default()).expect("the default is valid"));
         let retry = |total| {
-            let policy = RetryPolicy::new(RetryConfig { total, ..RetryConfig::default() });
+            let policy =
+                RetryPolicy::new(RetryConfig { attempts: ATTEMPTS, total, ..RetryConfig::default() });
             policy.expect("the default is valid").with_budget(budget.clone())
         };
         let untimed =
             |total| Pipelines::new(Stages::new().retry(retry(total))).expect("these stages are valid");
-        let without_timeouts = Some(Arc::new([Duration::MAX, TIMEOUT].map(untimed)));
-        let stages = match limit {
-            Some(limit) => Stages::new().timeout(limit).retry(retry(Duration::MAX)),
-            None => Stages::new().timeout(TIMEOUT).retry(retry(TIMEOUT)).timeout(ATTEMPT_TIMEOUT),
-        };
-        Self { without_timeouts, limit, ..Self::with_stages(stages).expect("these stages are valid") }
+        let defaults = Defaults { with_deadline: untimed(Duration::MAX), without_deadline: untimed(TIMEOUT) };
+        let stages = Stages::new().timeout(limit.unwrap_or(TIMEOUT)).retry(retry(Duration::MAX));
+        let layer = Self::with_stages(stages).expect("these stages are valid");
+        Self { defaults: Some(Arc::new(defaults)), limit, ..layer }
     }
 
-    /// Creates a layer from your own stages, such as other timeouts or a circuit breaker.
+    /// Begins the route of a request that has `limit` for all attempts. The user's own stages get no hedges from the layer.
+    fn route(&self, is_idempotent: bool, limit: Option<Duration>) -> Route {
+        let is_hedged = is_idempotent && self.defaults.is_some();
+        Route::new(is_hedged.then(|| hedge_delay(limit, ATTEMPTS)))
+    }
+
+    /// Creates a layer from your own stages, such as an attempt timeout or a circuit breaker.
+    ///
+    /// The stages replace all defaults, including the hedges. A timeout after the retry stage cancels its attempt.
     ///
     /// Leave out [`Stages::idempotent`], which the layer decides for each request. With it, POST and PATCH requests are
     /// repeated too.
@@ -147,7 +162,7 @@ impl ClientLayer {
     pub fn with_stages(stages: Stages) -> Result<Self, StageError> {
         Ok(Self {
             pipelines: Pipelines::new(stages)?,
-            without_timeouts: None,
+            defaults: None,
             limit: None,
             classify: ByStatus::classify,
         })
@@ -178,12 +193,7 @@ impl<S> Layer<S> for ClientLayer {
     type Service = ClientService<S>;
 
     fn layer(&self, inner: S) -> Self::Service {
-        ClientService {
-            inner,
-            layer: self.clone(),
-            #[cfg(feature = "reqwest")]
-            inner_timeout: Arc::default(),
-        }
+        ClientService { inner, layer: self.clone() }
     }
 }
 
@@ -192,9 +202,6 @@ impl<S> Layer<S> for ClientLayer {
 pub struct ClientService<S> {
     inner: S,
     layer: ClientLayer,
-    /// The timeout of `inner`, if that is a reqwest client.
-    #[cfg(feature = "reqwest")]
-    inner_timeout: Arc<std::sync::OnceLock<Option<Duration>>>,
 }
 
 impl<S, In, Out> Service<Request<In>> for ClientService<S>
@@ -211,18 +218,17 @@ where
     }
 
     fn call(&mut self, mut request: Request<In>) -> Self::Future {
-        let route = Route::default();
+        let is_idempotent = proof::is_idempotent(request.method(), request.headers());
+        let route = self.layer.route(is_idempotent, self.layer.limit.or(Some(TIMEOUT)));
         let judge = ByResponse {
             connection: watch_connection(&mut request),
             route: route.clone(),
             classify: self.layer.classify,
         };
-        let layer = self.layer.pipelines.get(proof::is_idempotent(request.method(), request.headers()));
         let clone = self.inner.clone();
-        layer
-            .judged(judge)
-            .layer(Routed { inner: std::mem::replace(&mut self.inner, clone), route })
-            .call(request)
+        let inner = std::mem::replace(&mut self.inner, clone);
+        let routed = Routed { inner, route, classify: self.layer.classify };
+        self.layer.pipelines.get(is_idempotent).judged(judge).layer(routed).call(request)
     }
 }
 
@@ -246,7 +252,7 @@ pub struct ByResponse {
 impl<B> Judge<Response<B>, BoxError> for ByResponse {
     fn judge(&self, result: &Result<Response<B>, BoxError>) -> Verdict {
         let error = match result {
-            Ok(response) => return judge_response(response, self.classify, &self.route),
+            Ok(response) => return (self.classify)(response.status(), response.headers()),
             Err(error) => error,
         };
         // A connection error may be that of a redirect's target. Then either hyper has connected before, or the error is
@@ -255,7 +261,9 @@ impl<B> Judge<Response<B>, BoxError> for ByResponse {
             self.connection.as_ref().is_none_or(|capture| capture.connection_metadata().is_some());
         let is_not_sent = !has_connected
             && proof::declares_not_sent(&**error).unwrap_or_else(|| proof::is_connect(&**error));
-        Verdict::Failure(Failure::new(if is_not_sent { Outcome::NotDone } else { Outcome::Unknown }))
+        let outcome = if is_not_sent { Outcome::NotDone } else { Outcome::Unknown };
+        let is_final = proof::is_invalid_request(&**error) || is_rejected_by_all(error, &self.route);
+        Verdict::Failure(if is_final { Failure::permanent(outcome) } else { Failure::new(outcome) })
     }
 
     fn balancer_route(&self) -> Option<Route> {
@@ -263,47 +271,7 @@ impl<B> Judge<Response<B>, BoxError> for ByResponse {
     }
 }
 
-fn judge_response<B>(response: &Response<B>, classify: Classifier, route: &Route) -> Verdict {
-    let verdict = classify(response.status(), response.headers());
-    if let Verdict::Failure(failure) = &verdict {
-        route.record_response(failure, super::status::is_throttled(response.status(), response.headers()));
-    }
-    verdict
-}
-
-/// The inner service of one request. Its errors are boxed, so that their causes can be inspected.
-#[derive(Clone, Debug)]
-pub struct Routed<S> {
-    inner: S,
-    route: Route,
-}
-
-pin_project! {
-    /// The future of [`Routed`].
-    pub struct BoxErrors<T> {
-        #[pin]
-        inner: T,
-    }
-}
-
-impl<S: Service<R, Error: Into<BoxError>>, R> Service<R> for Routed<S> {
-    type Response = S::Response;
-    type Error = BoxError;
-    type Future = BoxErrors<S::Future>;
-
-    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
-        self.inner.poll_ready(cx).map_err(Into::into)
-    }
-
-    fn call(&mut self, request: R) -> Self::Future {
-        BoxErrors { inner: self.route.offer(|| self.inner.call(request)) }
-    }
-}
-
-impl<F: Future<Output = Result<T, E>>, T, E: Into<BoxError>> Future for BoxErrors<F> {
-    type Output = Result<T, BoxError>;
-
-    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        self.project().inner.poll(cx).map_err(Into::into)
-    }
+/// Whether the TLS handshake was rejected, and no other backend is left.
+fn is_rejected_by_all(error: &BoxError, route: &Route) -> bool {
+    proof::is_rejected_handshake(&**error) && !route.has_untried()
 }

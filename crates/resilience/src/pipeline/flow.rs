@@ -2,6 +2,7 @@
 
 mod beginning;
 mod ending;
+mod slow_attempts;
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -224,7 +225,7 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
     pub(super) fn hedge(&mut self, has_capacity: bool) -> Option<CallContext> {
         self.stop_hedging();
         let now = self.now();
-        let policy = self.plan.hedge.clone()?;
+        let Some(policy) = self.plan.hedge.clone() else { return self.hedge_slow_attempt(now, has_capacity) };
         let mut passage = Passage::of_hedge();
         // Check the gates first, so that a rejected hedge is not charged.
         let entered = passage.enter(&self.plan.levels[RACER], &self.caller, now, self.attempt.end);
@@ -289,6 +290,7 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
             self.stop_hedging();
         }
         if others {
+            self.replace_failed_attempt(now, &failure);
             return Next::Wait(result.err());
         }
         self.failed_attempt(Tried::Failed(result), failure, endings)

@@ -115,7 +115,8 @@ impl Failure {
         self
     }
 
-    pub(crate) const fn is_permanent(&self) -> bool {
+    /// Returns whether a retry would fail in the same way.
+    pub const fn is_permanent(&self) -> bool {
         matches!(self.cause, Cause::Permanent)
     }
 

@@ -169,7 +169,9 @@ impl Upload {
         let declared = proof::declares_not_sent(error);
         let is_refused =
             is_direct && declared.is_none() && !self.has_failed() && proof::is_refused_stream(error);
-        if is_refused || !self.was_read() && declared.unwrap_or_else(is_before_sending) {
+        if proof::is_invalid_request(error) {
+            Failure::permanent(if self.was_read() { Outcome::Unknown } else { Outcome::NotDone })
+        } else if is_refused || !self.was_read() && declared.unwrap_or_else(is_before_sending) {
             Failure::new(Outcome::NotDone)
         } else if proof::is_timeout(error) {
             Failure::timeout()
@@ -187,11 +189,6 @@ impl Upload {
     pub fn waiting_since(&self, start: Instant) -> Option<Instant> {
         let progress = lock(&self.0);
         progress.waker.is_none().then(|| progress.last_frame.unwrap_or(start))
-    }
-
-    /// When the inner client last took a part of the body.
-    pub(super) fn last_frame(&self) -> Option<Instant> {
-        lock(&self.0).last_frame
     }
 
     /// Whether the request body returned an error to this attempt.

@@ -65,6 +65,27 @@ pub(super) fn is_before_sending(error: &(dyn Error + 'static)) -> bool {
     is_connect(error) || error.downcast_ref().is_some_and(hyper::Error::is_canceled)
 }
 
+/// Whether reqwest refuses the request or its redirects, as it would on each attempt. hyper's client hides such error kinds.
+#[cfg_attr(not(feature = "reqwest"), expect(unused_variables))]
+pub(super) fn is_invalid_request(error: &(dyn Error + 'static)) -> bool {
+    #[cfg(feature = "reqwest")]
+    if let Some(error) = causes(error).find_map(|cause| cause.downcast_ref::<reqwest::Error>()) {
+        return error.is_builder() || error.is_redirect();
+    }
+    false
+}
+
+/// Whether connecting failed on the server's data, such as its certificate. Only another server can give another result.
+pub fn is_rejected_handshake(error: &(dyn Error + 'static)) -> bool {
+    // `source` skips the error that an `io::Error` wraps, and TLS connectors wrap one in another.
+    fn is_invalid_data(error: &(dyn Error + 'static)) -> bool {
+        let Some(error) = error.downcast_ref::<io::Error>() else { return false };
+        error.kind() == io::ErrorKind::InvalidData
+            || error.get_ref().is_some_and(|inner| is_invalid_data(inner))
+    }
+    causes(error).skip_while(|cause| !is_before_sending(*cause)).any(is_invalid_data)
+}
+
 /// Whether the inner client's own timeout caused the error.
 pub(super) fn is_timeout(error: &(dyn Error + 'static)) -> bool {
     causes(error).any(|cause| {

@@ -1,8 +1,6 @@
 //! Conversions between reqwest's types and those of `http`.
 
-use std::any::Any;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use http::request::Parts;
 use http::{Request, Response};
@@ -48,16 +46,6 @@ where
             Ok(response)
         })
     }
-}
-
-/// The longer of a client's `timeout` and `read_timeout`, from 1 s. reqwest shows them only in its `Debug` output.
-pub fn client_timeout(client: &reqwest::Client) -> Option<Duration> {
-    let text = format!("{client:?}");
-    let field = |name| {
-        let value = text.rsplit_once(name)?.1.split([',', ' ']).next()?;
-        Duration::try_from_secs_f64(value.strip_suffix('s')?.parse().ok()?).ok()
-    };
-    field("TotalTimeout: ").max(field("read_timeout: "))
 }
 
 /// Splits a request into its head and its body.
@@ -107,8 +95,7 @@ where
 
     fn call(&mut self, request: reqwest::Request) -> Self::Future {
         let (clone, url) = (self.inner.clone(), request.url().clone());
-        let of_client = || (&self.inner as &dyn Any).downcast_ref().and_then(client_timeout);
-        let limit = request.timeout().copied().or_else(|| *self.inner_timeout.get_or_init(of_client));
+        let limit = request.timeout().copied();
         let ready = Reqwest(std::mem::replace(&mut self.inner, clone));
         let mut service = self.layer.clone().with_body(|body| body).layer(ready);
         let response =

@@ -71,7 +71,7 @@ where
             this.flow.let_time_pass();
             if this.flow.is_hedge_due {
                 if let Poll::Ready(capacity) = this.op.poll_capacity(cx) {
-                    match this.flow.hedge(capacity.is_ok()) {
+                    match this.flow.hedge(capacity.is_ok() && this.judge.is_request_replayable()) {
                         Some(context) => this.hedges.push(Box::pin(this.op.start(context))),
                         None => this.op.stand_back(),
                     }
@@ -99,8 +99,15 @@ where
     ) -> Next<Op::Output, Op::Error> {
         let mut this = self.as_mut().project();
         let verdict = this.judge.judge(&result);
-        let others = this.racer.is_some() || !this.hedges.is_empty();
-        if !matches!(verdict, Verdict::Failure(_)) {
+        let is_final = match verdict {
+            // Among the hedges of `ClientLayer`, the first response wins unless a retry could improve on it.
+            Verdict::Failure(failure) => {
+                failure.is_permanent() && result.is_ok() && this.flow.hedged_route().is_some()
+            }
+            _ => true,
+        };
+        let others = !is_final && (this.racer.is_some() || !this.hedges.is_empty());
+        if is_final {
             // Cancel the losing requests before releasing their gates.
             this.racer.set(None);
             this.hedges.clear();

@@ -9,6 +9,7 @@ use super::super::passage::{Progress, Refusal};
 use super::super::plan::{ATTEMPT, CALL, RACER};
 use super::super::{CallContext, Ended, Pipeline};
 use super::{Flow, Next, State, Tried};
+use crate::route::Route;
 use crate::{Clock, Failure, Rejected, RejectedBy};
 
 impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
@@ -108,7 +109,7 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         }
         self.hedge_at = match &self.plan.hedge {
             Some(policy) if !self.is_once => now + policy.after(now),
-            _ => Time::MAX,
+            _ => self.route.as_ref().and_then(Route::hedge_delay).map_or(Time::MAX, |delay| now + delay),
         };
         self.hedges_made = 0;
         if !self.started {

@@ -8,7 +8,7 @@ use quorate_core::Time;
 use super::super::plan::{ATTEMPT, CALL, RACER};
 use super::super::{CallError, CallErrorKind, Ended, Pipeline, Verdict};
 use super::{Endings, Flow, Next, State, Tried};
-use crate::route::Target;
+use crate::route::{Route, Target};
 use crate::{Clock, EventKind, Failure, NoRetry};
 
 impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
@@ -141,14 +141,11 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         }
         let pipeline = &self.pipeline;
         let route = self.route.as_ref().filter(|_| !failure.is_own_rejection());
-        let target = route.map_or(Target::Same, |route| route.target(&failure));
+        let target = route.map_or(Target::Same, Route::target);
         // When the last retry has to begin.
         self.retry.end = self.call.end.min(self.call.entered() + policy.config().total);
         match self.retry.retry(&policy, now, failure, target, || pipeline.fork_rng()) {
             Ok(pause) => {
-                if let Some(route) = &self.route {
-                    route.lock().is_last_attempt = !self.retry.has_attempts_left(&policy);
-                }
                 self.tell(EventKind::Retrying { attempt: self.retry.made, pause });
                 let error = if let Tried::Failed(result) = tried { result.err() } else { None };
                 Next::Again(now + pause, error)
