@@ -11,8 +11,8 @@ use quorate_balance::Policy;
 use quorate_resilience::{
     BreakerConfig, BudgetConfig, CheckConfig, OutlierConfig, Quota, deserialize_duration,
 };
-use serde::Deserialize;
 use serde::de::value::{self, StrDeserializer};
+use serde::{Deserialize, Deserializer};
 use thiserror::Error;
 
 use crate::backends::Entry;
@@ -48,14 +48,14 @@ pub(crate) struct UpstreamConfig {
     pub(crate) ewma_decay: Duration,
     #[serde(deserialize_with = "deserialize_duration")]
     pub(crate) connect_timeout: Duration,
-    #[serde(deserialize_with = "deserialize_duration")]
-    pub(crate) timeout: Duration,
+    #[serde(deserialize_with = "some_duration")]
+    pub(crate) timeout: Option<Duration>,
     #[serde(deserialize_with = "deserialize_duration")]
     pub(crate) silence_max: Duration,
     pub(crate) attempts: NonZeroU32,
     pub(crate) retry_budget: BudgetConfig,
     pub(crate) health_path: Option<String>,
-    pub(crate) checks: CheckConfig,
+    pub(crate) checks: Option<CheckConfig>,
     pub(crate) outliers: OutlierConfig,
     pub(crate) breaker: BreakerConfig,
 }
@@ -151,16 +151,20 @@ impl Default for UpstreamConfig {
             // A stall of the gateway itself makes all backends look slow, so peaks must fade quickly.
             ewma_decay: Duration::from_millis(500),
             connect_timeout: Duration::from_secs(1),
-            timeout: Duration::from_secs(10),
+            timeout: None,
             silence_max: Duration::from_secs(5),
             attempts: const { NonZeroU32::new(3).expect("not zero") },
             retry_budget: BudgetConfig::default(),
             health_path: None,
-            checks: CheckConfig::default(),
+            checks: None,
             outliers: OutlierConfig::default(),
             breaker: BreakerConfig::default(),
         }
     }
+}
+
+fn some_duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
+    deserialize_duration(deserializer).map(Some)
 }
 
 /// Reads a duration as the configuration file does.

@@ -119,6 +119,18 @@ impl Forward {
         self.head.method.is_idempotent() && !matches!(self.payload, Payload::Streamed(..))
     }
 
+    /// Returns a copy for one of several concurrent attempts, if the request allows those.
+    pub(crate) fn copy(&self) -> Option<Self> {
+        match &self.payload {
+            Payload::Buffered(bytes) if self.is_repeatable() => {
+                let copy =
+                    Self::new(self.head.clone(), Payload::Buffered(bytes.clone()), self.interim.clone());
+                Some(Self { continued: self.continued.clone(), ..copy })
+            }
+            _ => None,
+        }
+    }
+
     /// Sends it to one backend. If a pooled connection is closed before it takes the request, a new one is opened.
     pub(crate) async fn send(
         &mut self,

@@ -4,10 +4,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::stream;
+use futures_util::StreamExt;
+use futures_util::stream::{self, FuturesUnordered};
 use http::header::RETRY_AFTER;
 use http::{HeaderMap, Request, Response, StatusCode, Uri};
 use http_body_util::BodyExt;
+use hyper::body::Incoming;
 use prometheus::IntCounter;
 use quorate_balance::retry::{Retrier, Retries, Verdict};
 use quorate_balance::{Balancer, Pick, Policy, Tried};
@@ -31,8 +33,16 @@ pub(crate) struct Upstream {
     failures: RecentFailures,
     retries: IntCounter,
     pub(crate) config: UpstreamConfig,
-    timeouts: Timeouts,
+    /// The time for all attempts to get a response head.
+    call_timeout: Duration,
+    idle_timeout: Duration,
 }
+
+/// A backend's response head, or why there is none.
+type Sent = Result<(Response<Incoming>, Exchange), Failed>;
+
+/// Each attempt's share of the call's time, if the upstream has no `timeout`.
+const DEFAULT_SHARE: Duration = Duration::from_secs(10);
 
 impl Upstream {
     pub(crate) fn new(
@@ -43,7 +53,8 @@ impl Upstream {
     ) -> Result<Self, ConfigError> {
         let field = |key| format!("upstreams.{name}.{key}");
         let invalid = |error: BoxError| ConfigError::invalid(format!("upstreams.{name}"), error);
-        check_timeout(field("timeout"), config.timeout)?;
+        let share = config.timeout.unwrap_or(DEFAULT_SHARE);
+        check_timeout(field("timeout"), share)?;
         check_timeout(field("connect_timeout"), config.connect_timeout)?;
         if matches!(config.policy, Policy::Affinity) {
             return Err(ConfigError::must_be(
@@ -58,16 +69,19 @@ impl Upstream {
         };
         let mut balance = quorate_balance::Config::from(config.policy);
         (balance.slow_start, balance.checks, balance.outliers) =
-            (config.slow_start, config.checks, config.outliers);
+            (config.slow_start, config.checks.unwrap_or_default(), config.outliers);
         balance.ewma_decay = config.ewma_decay;
         balance.silence_max = config.silence_max;
         if config.policy == Policy::RoundRobin && config.backends.iter().any(|entry| entry.weight > 1) {
             balance.policy = Policy::WeightedRoundRobin;
         }
-        let connect = config.connect_timeout.min(config.timeout);
         let build = || {
             let check = move |pool: &Pool| is_healthy(pool.address, health_uri.clone());
-            let balancer = Balancer::with_health_check(balance, check)?;
+            let balancer = if config.health_path.is_some() || config.checks.is_some() {
+                Balancer::with_health_check(balance, check)?
+            } else {
+                Balancer::new(balance)?
+            };
             Ok(Self {
                 retrier: Retrier::new(balancer, config.attempts.get(), config.retry_budget)?
                     .for_proxy()
@@ -77,7 +91,8 @@ impl Upstream {
                 breaker: Breaker::new(config.breaker.clone())?,
                 retries,
                 config: config.clone(),
-                timeouts: Timeouts { connect, head: config.timeout, idle: idle_timeout },
+                call_timeout: share.saturating_mul(config.attempts.get()),
+                idle_timeout,
             })
         };
         let upstream = build().map_err(invalid)?;
@@ -108,7 +123,7 @@ impl Upstream {
         let start = clock.now();
         let permit = match self.breaker.acquire(start) {
             Ok(permit) => Some(permit),
-            Err(_) if !self.failures.covers(request.head.uri.path(), start) => None,
+            Err(_) if !self.failures.covers(request.head.uri.path()) => None,
             Err(rejected) => {
                 let mut response = text(StatusCode::SERVICE_UNAVAILABLE, rejected.reason);
                 let seconds = rejected.retry_after.unwrap_or_default().as_secs() + 1;
@@ -125,8 +140,6 @@ impl Upstream {
             Ok(_) => {
                 if now.since(start) >= self.config.breaker.slow_after {
                     self.failures.record(path, &Failed::TimedOut);
-                } else {
-                    self.failures.record_success(now);
                 }
                 permit.map(|permit| permit.success(now))
             }
@@ -139,12 +152,15 @@ impl Upstream {
     }
 
     async fn retry(&self, request: &mut Forward) -> Result<Response<Body>, Failed> {
-        let end = Instant::now() + self.config.timeout.saturating_mul(self.config.attempts.get());
+        let end = Instant::now() + self.call_timeout;
         let mut retries = self.retrier.begin(Tried::new());
+        if self.config.timeout.is_none() {
+            retries.enable_hedges(Some(self.call_timeout));
+        }
         let mut pick = retries.pick().map_err(Failed::NoBackend)?;
         let mut last_sent = None;
         loop {
-            let failed = match self.attempt(&mut retries, pick, request, &mut last_sent).await {
+            let failed = match self.race(&mut retries, pick, request, end, &mut last_sent).await {
                 Ok(response) => return Ok(response),
                 Err(failed) => failed,
             };
@@ -159,35 +175,84 @@ impl Upstream {
         }
     }
 
-    /// Sends the request to one backend and records the result.
-    async fn attempt(
+    /// Sends the request, and hedges it while it is slow. It fails when its last open attempt has.
+    async fn race(
         &self,
         retries: &mut Retries<'_, Pool>,
-        mut pick: Pick<Pool>,
+        pick: Pick<Pool>,
         request: &mut Forward,
+        end: Instant,
         last_sent: &mut Option<Failed>,
     ) -> Result<Response<Body>, Failed> {
+        let mut open = FuturesUnordered::new();
+        let mut next = Some(pick);
+        loop {
+            let end = end + request.body_wait;
+            let (mut pick, sent) = match next.take().map(|pick| (pick, request.copy())) {
+                Some((pick, None)) => self.attempt(pick, request, end).await,
+                Some((pick, Some(mut copy))) => {
+                    open.push(async move { self.attempt(pick, &mut copy, end).await });
+                    continue;
+                }
+                None => tokio::select! {
+                    biased;
+                    Some(ended) = open.next() => ended,
+                    hedge = retries.next_hedge(), if Instant::now() < end => {
+                        self.retries.inc();
+                        next = Some(hedge);
+                        continue;
+                    }
+                },
+            };
+            let failed = match self.receive(retries, &mut pick, request, sent).await {
+                Ok((response, exchange, verdict)) => match self.respond(pick, response, exchange, verdict) {
+                    Ok(response) => return Ok(response),
+                    Err(failed) => failed,
+                },
+                Err(Failed::Client) => return Err(Failed::Client),
+                Err(failed @ Failed::Stale(_))
+                    if retries.record_stale(&mut pick, request.is_repeatable()) =>
+                {
+                    *last_sent = Some(failed);
+                    next = Some(pick);
+                    continue;
+                }
+                Err(failed) => {
+                    if !matches!(failed, Failed::Stale(_)) {
+                        retries.record_failure(&mut pick, failed.failure());
+                    }
+                    pick.log_failure(&self.name, &failed);
+                    failed
+                }
+            };
+            if open.is_empty() {
+                return Err(failed);
+            }
+            retries.hedge_failed(failed.failure());
+        }
+    }
+
+    /// Sends the request to one backend. Without a `timeout`, it may wait for the response head until the call's `end`.
+    async fn attempt(&self, mut pick: Pick<Pool>, request: &mut Forward, end: Instant) -> (Pick<Pool>, Sent) {
+        // If the attempt loses to a hedge, or the client leaves, the wait then counts towards `silence_max`.
         if matches!(request.payload, Payload::Buffered(_)) {
             pick.awaiting_response();
         }
-        let (response, exchange, verdict) = loop {
-            match self.receive(retries, &mut pick, request).await {
-                Ok(received) => break received,
-                Err(Failed::Client) => return Err(Failed::Client),
-                Err(failed @ Failed::Stale(_)) => {
-                    if !retries.record_stale(&mut pick, request.is_repeatable()) {
-                        pick.log_failure(&self.name, &failed);
-                        return Err(failed);
-                    }
-                    *last_sent = Some(failed);
-                }
-                Err(failed) => {
-                    retries.record_failure(&mut pick, failed.failure());
-                    pick.log_failure(&self.name, &failed);
-                    return Err(failed);
-                }
-            }
-        };
+        let head = self.config.timeout.unwrap_or_else(|| end.saturating_duration_since(Instant::now()));
+        let timeouts =
+            Timeouts { connect: self.config.connect_timeout.min(head), head, idle: self.idle_timeout };
+        let sent = request.send(&pick, timeouts).await;
+        (pick, sent)
+    }
+
+    /// Prepares a backend's response for the client.
+    fn respond(
+        &self,
+        pick: Pick<Pool>,
+        response: Response<Result<Body, Relay>>,
+        exchange: Exchange,
+        verdict: Verdict,
+    ) -> Result<Response<Body>, Failed> {
         let is_failure = matches!(verdict, Verdict::Failure(_));
         if is_failure {
             pick.log_failure(&self.name, format_args!("answered {}", response.status()));
@@ -208,12 +273,13 @@ impl Upstream {
         retries: &mut Retries<'_, Pool>,
         pick: &mut Pick<Pool>,
         request: &mut Forward,
+        sent: Sent,
     ) -> Result<(Response<Result<Body, Relay>>, Exchange, Verdict), Failed> {
-        let (response, exchange) = request.send(pick, self.timeouts).await?;
+        let (response, exchange) = sent?;
         let (mut head, body) = response.into_parts();
         let hop_by_hop = prepare_response(&mut head).map_err(|problem| Failed::Broken(problem.into()))?;
         let verdict = retries.record_response(pick, head.status, &head.headers);
-        let body = Relay::new(body, hop_by_hop, self.timeouts.idle);
+        let body = Relay::new(body, hop_by_hop, self.idle_timeout);
         // Reading a short body here lets a retry cover a backend that dies after the head.
         if !body.is_short() || matches!(request.payload, Payload::Streamed(..)) {
             return Ok((Response::from_parts(head, Err(body)), exchange, verdict));
@@ -221,7 +287,7 @@ impl Upstream {
         match body.collect().await {
             Ok(body) => Ok((Response::from_parts(head, Ok(full(body.to_bytes()))), exchange, verdict)),
             Err(error) if error.kind() == std::io::ErrorKind::TimedOut => {
-                request.body_wait += self.timeouts.idle;
+                request.body_wait += self.idle_timeout;
                 Err(Failed::TimedOut)
             }
             Err(error) => Err(Failed::Broken(error.into())),

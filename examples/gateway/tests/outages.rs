@@ -134,28 +134,6 @@ async fn a_few_unavailable_directories_do_not_cut_off_the_others() {
 }
 
 #[tokio::test]
-async fn a_route_that_is_unavailable_for_many_ids_is_cut_off() {
-    for route in ["/users/N/export", "/users/N/orders/N"] {
-        let backend = answering(503, "").await;
-        let gateway = Running::before(&[backend.address()], "", "").await;
-        for index in 0..20 {
-            gateway.get(&route.replace('N', &index.to_string())).await;
-        }
-        assert!(gateway.get(&route.replace('N', "other")).await.body().contains("circuit breaker"));
-    }
-}
-
-#[tokio::test]
-async fn a_directory_that_is_unavailable_at_many_depths_is_cut_off() {
-    let backend = answering(503, "").await;
-    let gateway = Running::before(&[backend.address()], "", "").await;
-    for index in 0..20 {
-        gateway.get(&format!("/files{}/{index}", "/below".repeat(index % 4))).await;
-    }
-    assert!(gateway.get("/files/other").await.body().contains("circuit breaker"));
-}
-
-#[tokio::test]
 async fn abandoned_requests_are_counted_and_eject_a_frozen_backend() {
     let (good, frozen) = (answering(200, "").await, backend(|_| pending()).await);
     let keys = "policy = 'round_robin'\ntimeout = '1h'\nchecks = { every = '1h' }";
@@ -179,14 +157,28 @@ async fn abandoned_requests_are_counted_and_eject_a_frozen_backend() {
 }
 
 #[tokio::test]
-async fn a_service_that_is_unavailable_for_many_urls_is_cut_off_for_all() {
-    for suffix in ["", "/profile"] {
-        let backend = answering(503, "").await;
-        let gateway = Running::before(&[backend.address()], "", "").await;
-        for index in 0..20 {
-            gateway.get(&format!("/{index}{suffix}")).await;
+async fn an_open_breaker_rejects_only_paths_that_have_failed() {
+    let backend = answering(503, "busy").await;
+    let gateway = Running::before(&[backend.address()], "", "").await;
+    for index in 0..20 {
+        gateway.get(&format!("/users/{index}")).await;
+    }
+    assert!(gateway.get("/users/19").await.body().contains("circuit breaker"));
+    assert_eq!(gateway.get("/users/20").await.body(), "busy");
+}
+
+#[tokio::test]
+async fn health_checks_run_only_when_configured() {
+    for (keys, is_checked) in [("", false), ("checks = {}", true), ("health_path = '/health'", true)] {
+        let listener = tokio::net::TcpListener::bind(any_port()).await.unwrap();
+        let _gateway = Running::before(&[listener.local_addr().unwrap()], "", keys).await;
+        if is_checked {
+            soon(listener.accept()).await.unwrap();
+        } else {
+            tokio::time::pause();
+            assert!(tokio::time::timeout(Duration::from_secs(600), listener.accept()).await.is_err());
+            tokio::time::resume();
         }
-        assert!(gateway.get("/other").await.body().contains("circuit breaker"));
     }
 }
 
