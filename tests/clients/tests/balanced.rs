@@ -9,10 +9,12 @@ use quorate_balance::handle::{BalancerEvent, Handle};
 use quorate_balance::{Backend, BackendState, Client, Error, KeyHash, NoBackend, Policy};
 use quorate_client_tests::recipes;
 use quorate_discovery::{Discovery, Instance, Static};
-use quorate_resilience::Outcome;
+use quorate_resilience::http_middleware::ClientLayer;
+use quorate_resilience::{NoRetry, Outcome};
 use tokio::time::{Instant, sleep};
-use tower::ServiceExt;
+use tower::{Layer, ServiceExt};
 
+use crate::scripted::{Script, scripted};
 use crate::support::*;
 
 #[tokio::test]
@@ -178,7 +180,8 @@ async fn a_post_whose_redirect_is_refused_is_sent_once() {
 
 #[tokio::test(start_paused = true)]
 async fn no_backend_is_not_done_unless_an_earlier_attempt_was_sent() {
-    let client = mock(Client::builder(), |_, _| std::future::pending()).backends(["a:1"]).unwrap();
+    let builder = Client::builder().attempt_timeout(Duration::from_secs(10));
+    let client = mock(builder, |_, _| std::future::pending()).backends(["a:1"]).unwrap();
     let sent = tokio::spawn(client.get("/"));
     sleep(Duration::from_secs(1)).await;
     client.balancer().drain("a:1").unwrap();
@@ -269,4 +272,50 @@ async fn a_reqwest_requests_own_timeout_ends_it() {
     let request = reqwest_client().get("http://orders/").timeout(limit).build().unwrap();
     assert!(client.execute(request).await.unwrap_err().is_timeout());
     assert_eq!(start.elapsed(), limit);
+}
+
+#[tokio::test]
+async fn a_path_without_a_leading_slash_is_refused() {
+    let (address, count) = echo().await;
+    for builder in [Client::builder(), Client::builder().reqwest(reqwest_client())] {
+        let client = builder.backends([&address]).unwrap();
+        for uri in ["orders", "orders:80", "orders/7", "orders?id=7", ""] {
+            assert_eq!(client.get(uri).await.unwrap_err().outcome(), Outcome::NotDone, "{uri}");
+        }
+        let request = http::Request::post("orders").body(String::new()).unwrap();
+        assert!(client.send(request).await.unwrap_err().to_string().contains("must start with `/`"));
+    }
+    assert_eq!(count.get(), 0);
+}
+
+#[tokio::test]
+async fn a_redirect_loop_is_not_retried_and_ejects_no_backend() {
+    let looping = async || serve(Router::new().fallback(async || Redirect::to("/"))).await;
+    let (addresses, http) = ([looping().await, looping().await], reqwest_client());
+    let client = round_robin().reqwest(http.clone()).backends(&addresses).unwrap();
+    let request = http.get(format!("http://{}/", addresses[0])).build().unwrap();
+    let mut errors = vec![ClientLayer::new().layer(http).oneshot(request).await.unwrap_err()];
+    for _ in 0..12 {
+        errors.push(client.get("/").await.unwrap_err());
+    }
+    for error in errors {
+        assert_eq!((error.attempts(), error.not_retried()), (1, Some(NoRetry::Permanent)));
+    }
+    assert!(ejected(client.balancer()).is_empty());
+}
+
+#[tokio::test]
+async fn a_rejected_certificate_is_tried_once_for_each_backend() {
+    let start = || scripted(Script::Work, true, Log::default());
+    let addresses = [start().await, start().await];
+    // The certificate has neither name.
+    let builder = Client::builder().tls(crate::tls::wrap).origin("https://other.test");
+    let error = builder.backends(&addresses).unwrap().get("/").await.unwrap_err();
+    assert_eq!((error.attempts(), error.not_retried()), (2, Some(NoRetry::Permanent)));
+
+    let http = reqwest_client();
+    let url = format!("https://{}/", addresses[0].replace("127.0.0.1", "localhost"));
+    let request = http.get(url).build().unwrap();
+    let error = ClientLayer::new().layer(http).oneshot(request).await.unwrap_err();
+    assert_eq!((error.attempts(), error.not_retried()), (1, Some(NoRetry::Permanent)));
 }

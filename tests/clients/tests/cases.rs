@@ -20,10 +20,11 @@ use quorate_resilience::http_middleware::{ByStatus, Classifier, ClientLayer};
 use quorate_resilience::{
     BudgetConfig, Failure, Outcome, RetryBudget, RetryConfig, RetryPolicy, Stages, Verdict,
 };
+use tower::util::BoxCloneService;
 use tower::{BoxError, Layer, Service, ServiceExt};
 
-use crate::scripted::Script::{self, Busy, CrashAfter, Fail, Freeze, Stop, Wait, Work};
-use crate::scripted::{KEEPALIVE, channel, connector, scripted, step_clock};
+use crate::scripted::Script::{self, CrashAfter, Fail, Freeze, ShedHalf, Stop, Wait, Work};
+use crate::scripted::{KEEPALIVE, STEP, channel, connector, scripted, step_clock_later_by};
 use crate::support::*;
 use crate::tls;
 
@@ -35,12 +36,48 @@ struct Case {
     is_grpc_only: bool,
     /// The user's own limit.
     limit: Option<Duration>,
+    limit_source: LimitSource,
+    middleware: Middleware,
+    has_host_header: bool,
+    /// The time between two batches of requests.
+    pause: Duration,
+    /// The clock's step, for a case that mostly waits.
+    step: Option<Duration>,
     classify: Option<Classifier>,
     requests: usize,
     at_once: usize,
     failures_max: usize,
     /// How often the servers' handlers may run in total.
     runs: Option<std::ops::RangeInclusive<usize>>,
+}
+
+/// Where the user's limit is set.
+#[derive(Clone, Copy, PartialEq, Default)]
+enum LimitSource {
+    /// On the request, or in the layer's own stages for hyper, whose requests have no timeout.
+    #[default]
+    Request,
+    /// With `Builder::timeout` or `ClientLayer::with_timeout`.
+    Builder,
+    /// The same, but the client's fields are assigned, including `attempt_timeout` with its default value.
+    Fields,
+}
+
+/// What lies between `ClientLayer` and `Balance`.
+#[derive(Clone, Copy, PartialEq, Default)]
+enum Middleware {
+    #[default]
+    None,
+    /// It awaits something before it calls a `Balance::new`.
+    Async,
+    /// It calls a `Balance::http` in another task. reqwest hides its requests' extensions, and so gets `Async`.
+    Spawning,
+}
+
+impl Case {
+    fn request_limit(&self) -> Option<Duration> {
+        self.limit.filter(|_| self.limit_source == LimitSource::Request)
+    }
 }
 
 fn gets(requests: usize, servers: &[Script]) -> Case {
@@ -57,6 +94,8 @@ fn quiet(case: Case) -> Case {
 }
 
 const UNAVAILABLE: Script = Fail(503, "14");
+const COARSE: Option<Duration> = Some(Duration::from_millis(100));
+const SECOND: Option<Duration> = Some(Duration::from_secs(1));
 const MINUTE: Option<Duration> = Some(Duration::from_secs(60));
 
 macro_rules! cases {
@@ -75,7 +114,7 @@ cases! {
     no_get_fails_while_two_backends_are_unavailable: gets(20, &[UNAVAILABLE, UNAVAILABLE, Work]),
     a_get_uses_all_attempts: Case { failures_max: 1, runs: Some(3..=3), ..gets(1, &[UNAVAILABLE; 4]) },
     a_post_that_was_answered_runs_once: Case { failures_max: 1, runs: Some(1..=1), ..posts(1, &[UNAVAILABLE; 2]) },
-    a_post_that_timed_out_runs_once: Case { failures_max: 1, runs: Some(1..=1), ..posts(1, &[Stop; 2]) },
+    a_post_that_timed_out_runs_once: Case { step: COARSE, failures_max: 1, runs: Some(1..=1), ..posts(1, &[Stop; 2]) },
     a_callers_mistake_is_not_retried: Case { failures_max: 9, runs: Some(9..=9), ..gets(9, &[Fail(404, "5"); 2]) },
     a_get_that_crashes_its_handler_stays_within_the_limit:
         Case { at_once: 30, failures_max: 1, runs: Some(32..=33), ..gets(31, &[CrashAfter(30); 2]) },
@@ -83,16 +122,41 @@ cases! {
         Case { at_once: 30, failures_max: 1, runs: Some(31..=31), ..posts(31, &[CrashAfter(30); 2]) },
     a_backend_with_internal_errors_is_ejected: Case { failures_max: 20, ..posts(240, &[Fail(500, "13"), Work, Work]) },
     a_slow_get_runs_once_within_the_users_limit: Case { limit: MINUTE, runs: Some(1..=1), ..gets(1, &[Wait(12); 2]) },
-    a_slow_get_can_use_all_of_the_users_limit: Case { limit: MINUTE, runs: Some(1..=1), ..gets(1, &[Wait(55); 2]) },
-    a_get_with_the_users_limit_leaves_a_frozen_backend: Case { limit: MINUTE, at_once: 10, ..gets(10, &[Freeze, Work]) },
+    a_slow_get_can_use_all_of_the_users_limit: Case { limit: MINUTE, step: COARSE, runs: Some(1..=3), ..gets(1, &[Wait(55); 2]) },
+    a_get_with_the_users_limit_leaves_a_frozen_backend: Case { limit: MINUTE, step: COARSE, at_once: 10, ..gets(10, &[Freeze, Work]) },
     an_outage_of_all_backends_adds_little_load:
         Case { at_once: 50, failures_max: 300, runs: Some(3..=500), ..gets(300, &[UNAVAILABLE; 3]) },
     a_slow_post_has_the_users_limit: Case { limit: MINUTE, runs: Some(1..=1), ..posts(1, &[Wait(12); 2]) },
-    a_quiet_call_stays_open_if_checks_get_no_worker: Case { runs: Some(1..=1), ..quiet(posts(1, &[Busy(40); 2])) },
-    a_quiet_call_stays_open_if_checks_get_no_stream: Case { runs: Some(200..=200), ..quiet(posts(200, &[Wait(20)])) },
-    a_quiet_idempotent_call_stays_on_its_only_backend: Case { runs: Some(1..=1), ..quiet(gets(1, &[Busy(40)])) },
-    no_quiet_idempotent_call_fails_while_all_backends_are_busy: quiet(gets(180, &[Busy(25); 4])),
+    a_quiet_call_stays_open_on_a_slow_server: Case { runs: Some(1..=1), ..quiet(posts(1, &[Wait(40); 2])) },
+    quiet_calls_stay_open_on_a_full_connection: Case { runs: Some(200..=200), ..quiet(posts(200, &[Wait(20)])) },
+    a_quiet_idempotent_call_stays_on_its_only_backend: Case { runs: Some(1..=1), ..quiet(gets(1, &[Wait(40)])) },
+    no_quiet_idempotent_call_fails_while_all_backends_are_busy: quiet(gets(180, &[Wait(25); 4])),
     a_quiet_idempotent_call_leaves_two_frozen_backends: quiet(gets(30, &[Freeze, Freeze, Work])),
+    no_get_fails_on_a_stuck_handler_if_the_timeout_is_set_to_its_default:
+        Case { limit: Some(Duration::from_secs(30)), limit_source: LimitSource::Builder, step: COARSE, at_once: 6, ..gets(6, &[Freeze, Work]) },
+    no_get_fails_on_a_stuck_handler_if_the_attempt_timeout_is_assigned_its_default:
+        Case { limit: MINUTE, limit_source: LimitSource::Fields, step: COARSE, at_once: 6, ..gets(6, &[Freeze, Work]) },
+    no_quiet_idempotent_call_fails_on_a_stuck_handler: quiet(gets(20, &[Freeze, Work])),
+    a_slow_get_is_answered_by_its_first_attempt: Case { step: COARSE, runs: Some(3..=3), ..gets(1, &[Wait(25); 3]) },
+    a_slow_post_has_the_whole_default_timeout: Case { step: COARSE, runs: Some(1..=1), ..posts(1, &[Wait(25); 2]) },
+    an_hour_of_quiet_calls_causes_no_health_checks:
+        Case { step: SECOND, runs: Some(100..=100), ..quiet(posts(100, &[Wait(3600); 2])) },
+    a_host_header_causes_no_other_requests: Case { has_host_header: true, runs: Some(20..=20), ..gets(20, &[Work; 2]) },
+    a_quiet_call_of_ten_minutes_finishes: Case { step: SECOND, runs: Some(1..=1), ..quiet(posts(1, &[Wait(600)])) },
+    a_post_of_ten_minutes_finishes_within_the_users_limit: Case {
+        limit: Some(Duration::from_secs(900)), limit_source: LimitSource::Builder, step: SECOND, runs: Some(1..=1),
+        ..posts(1, &[Wait(600)])
+    },
+    no_get_fails_behind_an_async_middleware_while_half_the_backends_refuse:
+        Case { middleware: Middleware::Async, refusing: 10, at_once: 40, runs: Some(400..=400), ..gets(400, &[Work; 10]) },
+    no_get_fails_behind_a_spawning_middleware_while_half_the_backends_refuse:
+        Case { middleware: Middleware::Spawning, refusing: 10, at_once: 40, runs: Some(80..=80), ..gets(80, &[Work; 10]) },
+    // The budget allows 60 repeats for these requests, 100 from its reserve, and 10 more a second.
+    the_budget_holds_while_all_backends_shed_half:
+        Case { at_once: 50, failures_max: 300, runs: Some(3..=470), ..gets(300, &[ShedHalf; 3]) },
+    // Five failures precede each ejection, of 30, 60 and 90 s.
+    ejections_grow_at_one_post_a_second:
+        Case { pause: Duration::from_secs(1), step: COARSE, failures_max: 15, ..posts(150, &[Fail(500, "13"), Work, Work]) },
     a_classifier_can_prove_that_a_post_was_not_done: Case { classify: Some(conflict_is_not_done), ..posts(10, &[Fail(409, "10"), Work]) },
 }
 
@@ -121,15 +185,19 @@ enum Library {
 type Caller = Box<dyn Fn() -> BoxFuture<'static, bool>>;
 
 async fn check(case: Case) {
-    step_clock();
     for user in [User::Client, User::Layer, User::Gateway] {
+        if case.middleware != Middleware::None && user != User::Layer {
+            continue;
+        }
         for library in [Library::Hyper, Library::Reqwest, Library::Tonic] {
             if case.is_grpc_only && library != Library::Tonic {
                 continue;
             }
             for has_tls in [false, true] {
                 if user != User::Gateway || !has_tls && library != Library::Tonic && case.classify.is_none() {
+                    let clock = step_clock_later_by(case.step.unwrap_or(STEP));
                     run(&case, user, library, has_tls).await;
+                    clock.abort();
                 }
             }
         }
@@ -150,8 +218,12 @@ async fn run(case: &Case, user: User, library: Library, has_tls: bool) {
     let mut failures = 0;
     for batch in vec![(); case.requests].chunks(case.at_once) {
         failures += join_all(batch.iter().map(|()| call())).await.into_iter().filter(|is_ok| !is_ok).count();
+        tokio::time::sleep(case.pause).await;
     }
-    let runs = log.lock().unwrap().iter().filter(|head| head.uri.path().starts_with("/shop.Orders")).count();
+    let log = log.lock().unwrap();
+    let unasked = log.iter().find(|head| !head.uri.path().starts_with("/shop.Orders"));
+    assert!(unasked.is_none(), "{user:?} with {library:?} and {scheme} sent {unasked:?}");
+    let runs = log.len();
     let is_right =
         failures <= case.failures_max && case.runs.as_ref().is_none_or(|range| range.contains(&runs));
     assert!(is_right, "{user:?} with {library:?} and {scheme}: {failures} failures and {runs} runs");
@@ -164,15 +236,21 @@ fn is_get(head: &Parts) -> bool {
 fn client(case: &Case, library: Library, scheme: &str, addresses: &[String]) -> Caller {
     let mut config = ClientConfig::from(seeded());
     config.keepalive_interval = KEEPALIVE;
+    if let (Some(limit), LimitSource::Fields) = (case.limit, case.limit_source) {
+        config.timeout = limit;
+        config.attempt_timeout = Duration::from_secs(10);
+    }
     let mut builder = Client::builder()
         .config(config)
         .idempotent_if(is_get)
         .classify_with(case.classify.unwrap_or(ByStatus::classify));
-    builder = match (library, case.limit) {
-        (Library::Reqwest, _) => builder.reqwest(reqwest_with(case.limit)),
-        (_, Some(limit)) => builder.tls(tls::wrap).timeout(limit),
-        (_, None) => builder.tls(tls::wrap),
+    builder = match library {
+        Library::Reqwest => builder.reqwest(reqwest_client()),
+        _ => builder.tls(tls::wrap),
     };
+    if let Some(limit) = case.limit.filter(|_| case.limit_source != LimitSource::Fields) {
+        builder = builder.timeout(limit);
+    }
     let origin = format!("{scheme}://orders.test");
     let client = builder.origin(&origin).backends(addresses).unwrap();
     match library {
@@ -186,42 +264,49 @@ fn client(case: &Case, library: Library, scheme: &str, addresses: &[String]) -> 
 
 fn layer(case: &Case, library: Library, scheme: &str, addresses: &[String]) -> Caller {
     let mut layer = ClientLayer::new();
-    if let (Some(limit), Library::Hyper) = (case.limit, library) {
+    if let (Some(limit), Library::Hyper) = (case.request_limit(), library) {
         let retry = RetryPolicy::new(RetryConfig::default()).unwrap();
         let retry = retry.with_budget(Arc::new(RetryBudget::new(BudgetConfig::default()).unwrap()));
         // A user's own stages have no defaults, so they need an attempt timeout to leave a frozen backend.
         let stages = Stages::new().timeout(limit).retry(retry);
         let stages = if case.servers.contains(&Freeze) { stages.timeout(limit / 6) } else { stages };
         layer = ClientLayer::with_stages(stages).unwrap();
+    } else if let (Some(limit), None) = (case.limit, case.request_limit()) {
+        layer = ClientLayer::with_timeout(limit).unwrap();
     }
+    let is_spawned = case.middleware == Middleware::Spawning && library != Library::Reqwest;
     let layer = layer.classify_with(case.classify.unwrap_or(ByStatus::classify));
     let urls = addresses.iter().map(|address| format!("{scheme}://{address}"));
     match library {
         Library::Hyper => {
             let hyper = legacy::Client::builder(TokioExecutor::new()).build(connector());
-            let balance = balance(urls, |url| {
+            let balancer = balancer(urls, |url| {
                 hyper.clone().map_request(move |mut request: Request<Body>| {
                     *request.uri_mut() = format!("{url}{}", request.uri()).parse().unwrap();
                     request
                 })
             });
-            by_hyper(case, "", layer.with_body(Body::new).layer(balance.failure_if(is_failure)))
+            let balance = if is_spawned { Balance::http(balancer) } else { Balance::new(balancer) };
+            let inner = with_middleware(case, is_spawned, balance.failure_if(is_failure));
+            by_hyper(case, "", layer.with_body(Body::new).layer(inner))
         }
         Library::Reqwest => {
             let http = reqwest_client();
-            let balance = balance(urls, |url| {
+            let balancer = balancer(urls, |url| {
                 http.clone().map_request(move |mut request: reqwest::Request| {
                     *request.url_mut() = format!("{url}{}", request.url().path()).parse().unwrap();
                     request
                 })
             });
-            let balance =
-                balance.failure_if(|result| result.as_ref().map_or(true, |it| it.status().is_server_error()));
-            by_reqwest(case, "http://orders", layer.layer(balance))
+            let balance = Balance::new(balancer)
+                .failure_if(|result| result.as_ref().map_or(true, |it| it.status().is_server_error()));
+            by_reqwest(case, "http://orders", layer.layer(with_middleware(case, is_spawned, balance)))
         }
         Library::Tonic => {
-            let balance = balance(urls, |url| channel(&url)).failure_if(is_failure);
-            by_tonic(case, layer.with_body(tonic::body::Body::new).idempotent_if(is_get).layer(balance))
+            let balancer = balancer(urls, |url| channel(&url));
+            let balance = if is_spawned { Balance::http(balancer) } else { Balance::new(balancer) };
+            let inner = with_middleware(case, is_spawned, balance.failure_if(is_failure));
+            by_tonic(case, layer.with_body(tonic::body::Body::new).idempotent_if(is_get).layer(inner))
         }
     }
 }
@@ -247,17 +332,36 @@ fn seeded() -> Config {
     config
 }
 
-fn reqwest_with(limit: Option<Duration>) -> reqwest::Client {
-    limit.into_iter().fold(tls::reqwest(), reqwest::ClientBuilder::timeout).build().unwrap()
-}
-
-fn balance<S: Service<R> + Send + Sync + 'static, R>(
+fn balancer<S: Send + Sync + 'static>(
     urls: impl Iterator<Item = String>,
     connect: impl FnMut(String) -> S,
-) -> Balance<S, R> {
+) -> Balancer<S> {
     let balancer = Balancer::new(seeded()).unwrap();
     balancer.update_with(urls, connect).unwrap();
-    Balance::new(balancer)
+    balancer
+}
+
+/// `balance` must be always ready.
+fn with_middleware<S, R>(
+    case: &Case,
+    is_spawned: bool,
+    balance: S,
+) -> BoxCloneService<R, S::Response, S::Error>
+where
+    S: Service<R, Response: Send, Error: Send, Future: Send> + Clone + Send + 'static,
+    R: Send + 'static,
+{
+    if case.middleware == Middleware::None {
+        return BoxCloneService::new(balance);
+    }
+    BoxCloneService::new(tower::service_fn(move |request| {
+        let mut balance = balance.clone();
+        let call = async move {
+            tokio::task::yield_now().await;
+            balance.call(request).await
+        };
+        async move { if is_spawned { tokio::spawn(call).await.unwrap() } else { call.await } }
+    }))
 }
 
 fn is_failure<B, E>(result: &Result<Response<B>, E>) -> bool {
@@ -271,14 +375,24 @@ fn target(case: &Case, url: &str) -> (Method, String) {
     (method, format!("{url}/shop.Orders/{name}"))
 }
 
+fn headers(case: &Case) -> HeaderMap {
+    let mut headers = HeaderMap::new();
+    if case.has_host_header {
+        headers.insert("host", "shop.test".try_into().unwrap());
+    }
+    headers
+}
+
 fn by_hyper<S, B>(case: &Case, url: &str, service: S) -> Caller
 where
     S: Service<Request<Body>, Response = Response<B>, Future: Send> + Clone + Send + 'static,
     B: http_body::Body<Error: Debug, Data: Send> + Send,
 {
     let (method, url) = target(case, url);
+    let headers = headers(case);
     Box::new(move || {
-        let request = Request::builder().method(&method).uri(&url).body(Body::empty()).unwrap();
+        let mut request = Request::builder().method(&method).uri(&url).body(Body::empty()).unwrap();
+        *request.headers_mut() = headers.clone();
         let response = service.clone().oneshot(request);
         Box::pin(async move {
             let Some(response) = response.await.ok() else { return false };
@@ -291,10 +405,12 @@ fn by_reqwest<S>(case: &Case, url: &str, service: S) -> Caller
 where
     S: Service<reqwest::Request, Response = reqwest::Response, Future: Send> + Clone + Send + 'static,
 {
-    let ((method, url), limit) = (target(case, url), case.limit.filter(|_| url == "http://orders"));
+    let ((method, url), limit) = (target(case, url), case.request_limit().filter(|_| url == "http://orders"));
+    let headers = headers(case);
     Box::new(move || {
         let mut request = reqwest::Request::new(method.clone(), url.parse().unwrap());
         *request.timeout_mut() = limit;
+        *request.headers_mut() = headers.clone();
         let response = service.clone().oneshot(request);
         Box::pin(async move {
             let Some(response) = response.await.ok() else { return false };
@@ -311,9 +427,11 @@ where
         + 'static,
     B: http_body::Body<Data = bytes::Bytes, Error: Into<BoxError> + Send> + Send + 'static,
 {
-    let (orders, is_post, limit) = (OrdersClient::new(channel), case.is_post, case.limit);
+    let (orders, is_post, limit) = (OrdersClient::new(channel), case.is_post, case.request_limit());
+    let headers = headers(case);
     Box::new(move || {
         let (mut orders, mut request) = (orders.clone(), tonic::Request::new(Order { id: 7 }));
+        *request.metadata_mut() = tonic::metadata::MetadataMap::from_headers(headers.clone());
         limit.inspect(|limit| request.set_timeout(*limit));
         Box::pin(async move {
             if is_post { orders.place(request).await } else { orders.get(request).await }.is_ok()

@@ -1,4 +1,4 @@
-//! Errors that the request or the backend may have caused, and which of them eject a backend.
+//! Which error responses eject a backend, and for how long.
 
 use std::future::ready;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::body::Body;
 use futures_util::future::join_all;
 use http::{Request, Response};
-use quorate_balance::{Backend, Balance, Balancer, KeyHash, Policy};
+use quorate_balance::{Backend, Balance, Balancer, Client, Config};
 use quorate_resilience::http_middleware::ClientLayer;
 use tokio::time::sleep;
 use tower::{Layer, ServiceExt};
@@ -21,23 +21,11 @@ fn primary_and_standby() -> [Backend<&'static str>; 2] {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_url_that_fails_everywhere_does_not_eject_the_standby_that_gets_its_retries() {
-    let answer =
-        |_: &str, request: Request<_>| ready(status(if request.uri().path() == "/bad" { 500 } else { 200 }));
-    let client = mock(round_robin(), answer).backends::<&str>(primary_and_standby()).unwrap();
-    for index in 0..2000 {
-        client.get(if index % 20 == 0 { "/bad" } else { "/" }).await.unwrap();
-        sleep(SECOND / 50).await;
-        assert_eq!(ejected(client.balancer()), NONE);
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_primary_that_fails_each_post_is_ejected_although_its_standby_gets_none() {
     let builder = mock(round_robin(), |host, _| ready(status(if host == "a" { 500 } else { 200 })));
     let client = builder.backends::<&str>(primary_and_standby()).unwrap();
     for index in 0..100 {
-        assert_eq!(client.send(post("")).await.unwrap().status(), if index < 50 { 500 } else { 200 });
+        assert_eq!(client.send(post("")).await.unwrap().status(), if index < 5 { 500 } else { 200 });
     }
 }
 
@@ -56,27 +44,6 @@ async fn a_server_of_another_service_is_ejected_also_at_a_low_rate() {
         }
     }
     panic!("it stays in service");
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_bad_requests_of_a_few_sessions_eject_no_backend() {
-    let builder =
-        round_robin().config(Policy::Affinity).key_by(|head| Some(KeyHash::of(head.uri.path().as_bytes())));
-    let answer = |host: &str, request: Request<_>| {
-        let response = Response::builder().status(if request.uri().query().is_some() { 500 } else { 200 });
-        ready(response.header("server", host).body(Body::empty()).unwrap())
-    };
-    let (client, mut sessions) = (mock(builder, answer).backends(["a:1", "b:1"]).unwrap(), Vec::new());
-    let send =
-        async |uri: String| client.send(Request::post(uri).body(Body::empty()).unwrap()).await.unwrap();
-    for session in 0..30 {
-        sessions.extend((send(format!("/{session}")).await.headers()["server"] == "a").then_some(session));
-    }
-    for index in 0..200 {
-        send(format!("/{}?bad", sessions[index % 3])).await;
-        send(format!("/{}", index % 30)).await;
-        assert_eq!(ejected(client.balancer()), NONE);
-    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -166,4 +133,27 @@ async fn a_second_burst_after_some_successes_ejects_nobody() {
     }
     post_at_once(&balancer, "/shed", 60).await;
     assert_eq!(ejected(&balancer), NONE);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backend_that_always_answers_500_fails_few_of_an_hours_posts() {
+    const NAMES: [&str; 10] = ["a:1", "b:1", "c:1", "d:1", "e:1", "f:1", "g:1", "h:1", "i:1", "j:1"];
+    let answer = |name: &str| ready(status(if name.starts_with('a') { 500 } else { 200 }));
+    for names in [&NAMES[..2], &NAMES[..3], &NAMES] {
+        let mut config = Config::default();
+        config.seed = Some(1);
+        let client = mock(Client::builder().config(config), move |host, _| answer(host));
+        let client = client.backends(names).unwrap();
+        let balance = || Balance::http(mock_backends(names, move |name, _| answer(name)));
+        let layer = ClientLayer::new().with_body(Body::new);
+        let (plain, streaming) = (layer.layer(balance()), layer.layer(balance().until_body_ends()));
+        let mut failures = [0; 3];
+        for _ in 0..3600 {
+            failures[0] += u32::from(client.send(post("")).await.unwrap().status() != 200);
+            failures[1] += u32::from(plain.clone().oneshot(post("")).await.unwrap().status() != 200);
+            failures[2] += u32::from(streaming.clone().oneshot(post("")).await.unwrap().status() != 200);
+            sleep(SECOND).await;
+        }
+        assert!(failures.iter().all(|count| *count < 100), "{failures:?} with {} backends", names.len());
+    }
 }

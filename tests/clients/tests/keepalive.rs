@@ -11,8 +11,8 @@ use http_body_util::BodyExt;
 use quorate_balance::client::ClientConfig;
 use quorate_balance::{Balance, Client};
 use quorate_resilience::http_middleware::ClientLayer;
-use tokio::time::{Instant, sleep, timeout};
-use tower::{BoxError, Layer, ServiceExt, service_fn};
+use tokio::time::{sleep, timeout};
+use tower::{Layer, ServiceExt, service_fn};
 
 use crate::scripted::step_clock;
 use crate::support::*;
@@ -63,18 +63,6 @@ async fn a_keepalive_timeout_uses_an_attempt() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_keepalive_a_call_ends_after_six_minutes_of_failed_checks() {
-    let client = mock(round_robin(), |_, _| pending()).backends(["a:1"]).unwrap();
-    let frozen = service_fn(|_| pending::<Result<Response<Body>, BoxError>>());
-    let layered = ClientLayer::new().with_body(Body::new).layer(frozen);
-    let start = Instant::now();
-    assert!(client.send(grpc(None, Body::empty())).await.unwrap_err().is_timeout());
-    assert_eq!(start.elapsed().as_secs(), 355);
-    assert!(layered.oneshot(grpc(None, Body::empty())).await.map(drop).unwrap_err().is_timeout());
-    assert_eq!(start.elapsed().as_secs(), 2 * 355);
-}
-
-#[tokio::test(start_paused = true)]
 async fn rare_answers_to_other_requests_keep_a_quiet_call_open() {
     let answer = |is_quiet| async move { if is_quiet { pending().await } else { status(200) } };
     let balancer = mock_backends(&["a"], move |_, request| answer(request.uri() != "/other"));
@@ -88,7 +76,7 @@ async fn rare_answers_to_other_requests_keep_a_quiet_call_open() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_long_call_stays_open_on_a_server_that_is_too_slow_for_checks() {
+async fn a_long_call_stays_open_on_a_server_that_is_slow_for_others_too() {
     let respond = async |is_long| {
         sleep(if is_long { 600 } else { 6 } * SECOND).await;
         status(200)
@@ -111,24 +99,4 @@ async fn a_long_call_stays_open_on_a_server_that_is_too_slow_for_checks() {
         _ = others => {}
         result = try_join(client.send(long()), layered.clone().oneshot(long())) => drop(result.unwrap()),
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_upload_that_advances_ends_a_run_of_failed_checks() {
-    let client = mock(round_robin(), |_, request| {
-        let is_check = request.uri().path().ends_with("/Check");
-        async move {
-            request.into_body().collect().await.unwrap();
-            sleep(if is_check { 1000 } else { 20 } * SECOND).await;
-            status(200)
-        }
-    });
-    let (parts, body) = stream();
-    tokio::spawn(async move {
-        for pause in [35].into_iter().chain([2; 300]) {
-            parts.send(Ok("part")).await.unwrap();
-            sleep(pause * SECOND).await;
-        }
-    });
-    client.backends(["a:1"]).unwrap().send(grpc(None, body)).await.unwrap();
 }

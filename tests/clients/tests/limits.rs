@@ -28,7 +28,7 @@ async fn a_default_timeout_yields_to_the_users() {
     let mut assigned = ClientConfig::default();
     assigned.timeout = 60 * SECOND;
     for (builder, seconds) in [
-        (Client::builder(), 10),
+        (Client::builder(), 30),
         (Client::builder().timeout(30 * SECOND), 30),
         (Client::builder().timeout(2 * SECOND), 2),
         (Client::builder().attempt_timeout(50 * SECOND), 50),
@@ -64,6 +64,8 @@ async fn the_timeouts_of_a_reqwest_client_and_request_apply_and_are_reported() {
                 client.execute(request.try_clone().unwrap()),
                 ClientLayer::new().layer(http).oneshot(request)
             );
+            // reqwest hides a client's timeouts, so only a request's own can extend the default of 30 s.
+            let is_enough = is_enough && own.is_some();
             for result in [results.0, results.1] {
                 assert_eq!(
                     result.map(drop).map_err(|error| error.is_timeout()),
@@ -92,7 +94,8 @@ async fn the_layers_own_limit_replaces_its_defaults_around_any_service() {
     };
     let get = || http.get("http://orders/").build().unwrap();
     around(60, &[&slow]).oneshot(get()).await.unwrap();
-    assert_eq!(log.lock().unwrap().len(), 1);
+    // Hedges began after 20 s, and perhaps just before the response.
+    assert!((2..=3).contains(&log.lock().unwrap().len()));
     let start = Instant::now();
     assert!(around(5, &[&slow]).oneshot(get()).await.unwrap_err().is_timeout());
     assert_eq!(start.elapsed().as_secs(), 5);

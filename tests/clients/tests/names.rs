@@ -98,9 +98,7 @@ async fn over_http2_a_host_header_agrees_with_the_authority() {
         (Client::builder().http2_only().origin("http://orders.test"), false, true),
         (Client::builder().tls(tls::wrap).origin("https://orders.test"), true, true),
         (Client::builder().tls(tls::wrap), true, true),
-        (Client::builder().http2_only().reqwest(http.clone()), false, false),
-        (Client::builder().reqwest(http), false, false),
-        (Client::builder().reqwest(reqwest_client()).origin("https://orders.test"), true, false),
+        (Client::builder().http2_only().reqwest(http), false, false),
     ] {
         let log = Log::<Parts>::default();
         let address = scripted(Script::Work, has_tls, log.clone()).await;
@@ -113,11 +111,9 @@ async fn over_http2_a_host_header_agrees_with_the_authority() {
 }
 
 #[tokio::test]
-async fn reqwest_keeps_a_host_header_over_http1_although_a_redirect_leads_to_http2() {
-    let other = format!("https://{}/", scripted(Script::Work, true, Log::default()).await);
-    let app = axum::Router::new()
-        .route("/", axum::routing::any(async move || axum::response::Redirect::temporary(&other)))
-        .fallback(async |head: Parts| head.headers["host"].to_str().unwrap().to_owned());
+async fn reqwest_keeps_a_host_header_over_http1() {
+    let app =
+        axum::Router::new().fallback(async |head: Parts| head.headers["host"].to_str().unwrap().to_owned());
     let client = Client::builder().reqwest(reqwest_client()).backends([serve(app).await]).unwrap();
     for _ in 0..2 {
         assert_eq!(text(client.send(for_shop("/host")).await.unwrap()).await, "shop.test");

@@ -7,13 +7,14 @@ use std::time::Duration;
 use axum::body::Body;
 use bytes::Bytes;
 use http::request::Parts;
-use http::{HeaderMap, Method, Request, Response, Uri};
+use http::{HeaderMap, Request, Response, Uri};
 use http_body_util::{BodyExt, Full};
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto::Builder;
 use hyper_util::service::TowerToHyperService;
-use tokio::time::{sleep, timeout};
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::{Channel, Endpoint};
 use tower::{BoxError, ServiceExt, service_fn};
 
@@ -25,14 +26,14 @@ pub(crate) enum Script {
     Work,
     /// Answers with this HTTP status, or with this gRPC status.
     Fail(u16, &'static str),
+    /// Answers every second request of the log with 503 or `UNAVAILABLE`.
+    ShedHalf,
     /// Sends a gRPC message, and then `INTERNAL`.
     FailInTrailers,
     /// Serves this many requests, and then resets each.
     CrashAfter(usize),
     /// Answers after this many seconds.
     Wait(u64),
-    /// The same, but has no worker for health checks.
-    Busy(u64),
     /// Answers no request, including health checks.
     Freeze,
     /// The same, and after 1 s a connection answers no ping either, as in a stopped process.
@@ -42,7 +43,7 @@ pub(crate) enum Script {
 /// The shortest interval that the client accepts. The ping then has 20 s.
 pub(crate) const KEEPALIVE: Duration = Duration::from_secs(10);
 
-/// Starts a server that logs its requests, except health checks and `OPTIONS`. It has no gRPC health service.
+/// Starts a server that logs its requests. It has no gRPC health service.
 pub(crate) async fn scripted(script: Script, has_tls: bool, log: Log<Parts>) -> String {
     let acceptor = tls::acceptor();
     raw(move |stream| {
@@ -74,22 +75,19 @@ async fn answer(script: Script, head: Parts, log: Log<Parts>) -> Result<Response
     let is_grpc = head.headers.get("content-type").is_some_and(|value| value == "application/grpc");
     let response =
         Response::builder().header("content-type", if is_grpc { "application/grpc" } else { "text/plain" });
-    if head.method == Method::OPTIONS || head.uri.path().ends_with("/Check") {
-        if matches!(script, Script::Busy(_) | Script::Freeze | Script::Stop) {
-            return pending().await;
-        }
-        return Ok(response.header("grpc-status", "12").body(Body::empty())?);
-    }
+    let is_health_check = head.uri.path().ends_with("/Check");
     log.lock().unwrap().push(head);
     let count = log.lock().unwrap().len();
+    let script = if script == Script::ShedHalf && count % 2 == 0 { Script::Fail(503, "14") } else { script };
     match script {
+        Script::Freeze | Script::Stop => pending().await,
+        _ if is_health_check => return Ok(response.header("grpc-status", "12").body(Body::empty())?),
         Script::Fail(_, code) if is_grpc => {
             return Ok(response.header("grpc-status", code).body(Body::empty())?);
         }
         Script::Fail(status, _) => return Ok(response.status(status).body(Body::empty())?),
         Script::CrashAfter(served) if count > served => return Err("the handler crashed".into()),
-        Script::Wait(seconds) | Script::Busy(seconds) => sleep(Duration::from_secs(seconds)).await,
-        Script::Freeze | Script::Stop => pending().await,
+        Script::Wait(seconds) => sleep(Duration::from_secs(seconds)).await,
         _ => {}
     }
     let code = if script == Script::FailInTrailers { 13 } else { 0 };
@@ -105,11 +103,19 @@ async fn answer(script: Script, head: Parts, log: Log<Parts>) -> Result<Response
 
 /// For tests on a paused clock with real sockets. The clock then moves in small steps, so that I/O wins over timeouts.
 pub(crate) fn step_clock() {
-    tokio::spawn(async {
+    step_clock_later_by(STEP);
+}
+
+pub(crate) const STEP: Duration = Duration::from_millis(2);
+
+/// The same for the first second, in which connections open. Larger steps then make a long wait quick.
+pub(crate) fn step_clock_later_by(step: Duration) -> JoinHandle<()> {
+    let start = Instant::now();
+    tokio::spawn(async move {
         loop {
-            sleep(Duration::from_millis(2)).await;
+            sleep(if start.elapsed().as_secs() == 0 { STEP } else { step }).await;
         }
-    });
+    })
 }
 
 pub(crate) fn connector() -> hyper_rustls::HttpsConnector<HttpConnector> {
