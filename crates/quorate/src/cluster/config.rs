@@ -32,13 +32,14 @@ pub struct Config {
     /// The directory for all of this node's data. It is created if it is missing. Required.
     pub directory: PathBuf,
     /// A name that resolves to **all** nodes, including those that are down, or their addresses separated by commas. Required.
+    /// If `listen` has port 0, an address with port 0 stands for this node.
     pub seed: String,
     /// The nodes' secret, of at least 32 random characters. During a rotation, it is a list separated by commas. Required,
     /// except with a transport of your own.
     pub secret: String,
     /// The secret of clients, in the same form. They can read and write, but neither administer nor pose as a node. Default none.
     pub client_secret: Option<String>,
-    /// The address to listen on. Default `0.0.0.0:7000`.
+    /// The address to listen on. Port 0 selects a free port at each start. Default `0.0.0.0:7000`.
     pub listen: String,
     /// The address at which peers reach this node. An IP address without a port gets that of `listen`. By default it is `listen`,
     /// or the seed's address for this node if that is `0.0.0.0` or `[::]`.
@@ -63,12 +64,19 @@ pub struct Config {
     pub node: Option<NodeId>,
     /// The address for the [HTTP routes](super#routes), which need the feature `cluster-http`. Default none.
     pub http: Option<String>,
-    /// How long [`run`](super::Cluster::run) waits after SIGTERM until it is safe to stop: at most a day. Keep it 10 s below the
-    /// time after which the supervisor kills the process. Default 20 s.
+    /// How long a stop waits for the application to drain and then until it is safe to stop: at most a day. Keep this plus
+    /// `stop_delay` 10 s below the time after which the supervisor kills the process. Default 20 s.
     pub stop_timeout: Duration,
+    /// How long the application keeps accepting requests after SIGTERM while `/ready` fails, so that a load balancer notices
+    /// first: at most a day. `stop_timeout` starts after it. Default 0 s.
+    pub stop_delay: Duration,
+    /// The longest usual round trip between two nodes: at most 1 s. Raft's timeouts follow from it, so a higher value also
+    /// makes a failover slower. An election starts after 10 to 20 round trips. Default 30 ms, and a lower value changes nothing.
+    #[doc(alias("RTT", "latency", "election timeout"))]
+    pub round_trip: Duration,
     /// The cache of each key-value store, in bytes: at least 1 MiB. Default 256 MiB.
     pub cache_bytes: usize,
-    /// Changes the settings of each Raft group, such as the timeouts for a slow network. It cannot be loaded.
+    /// Changes the settings of each Raft group, after `round_trip` has been applied. It cannot be loaded.
     pub tune: fn(&mut quorate_raft::Config),
 }
 
@@ -97,6 +105,8 @@ impl Config {
             node: None,
             http: None,
             stop_timeout: Duration::from_secs(20),
+            stop_delay: Duration::ZERO,
+            round_trip: DEFAULT_ROUND_TRIP,
             cache_bytes: 256 << 20,
             tune: |_| {},
         }
@@ -129,7 +139,9 @@ impl Config {
             Err(_) => address.clone(),
         };
         let is_unspecified = address.parse::<SocketAddr>().is_ok_and(|it| it.ip().is_unspecified());
-        let is_reachable = port("advertise", &address)? > 0 && !is_unspecified;
+        // The endpoint replaces port 0 with the port that it has bound.
+        let has_port = port("advertise", &address)? > 0 || self.has_any_port();
+        let is_reachable = has_port && !is_unspecified;
         InvalidConfig::require(is_reachable, "advertise", &address, "an address that peers can reach")?;
         let is_ipv4 = |address: &str| address.parse::<SocketAddr>().ok().map(|it| it.is_ipv4());
         let is_heard = !(is_ipv4(&self.listen) == Some(true) && is_ipv4(&address) == Some(false));
@@ -142,12 +154,28 @@ impl Config {
         Ok(Some(address))
     }
 
+    /// Whether the system selects the port to listen on.
+    fn has_any_port(&self) -> bool {
+        port("listen", &self.listen) == Ok(0)
+    }
+
+    /// Replaces port 0 in the seed with the port of `bound`, the address on which the endpoint listens.
+    pub(super) fn set_bound_port(&mut self, bound: &str) {
+        let Ok(bound) = port("listen", bound) else { return };
+        let complete = |address: &String| match address.strip_suffix(":0") {
+            Some(host) => format!("{host}:{bound}"),
+            None => address.clone(),
+        };
+        self.seed = Vec::from_iter(Seed::new(&self.seed, 1).addresses.iter().map(complete)).join(",");
+    }
+
     /// The config of a Raft group, with all safe forms on.
     pub(super) fn raft(&self, node: NodeId, group: u64) -> quorate_raft::Config {
         let mut seed = Seed::new(&self.seed, self.size).with_autopilot(Autopilot::default());
         (seed.zone, seed.may_bootstrap) = (self.zone.clone(), self.may_bootstrap && !self.await_restore);
         let mut config = quorate_raft::Config::new(node).group(group).seed(seed);
         config.quarantine = true;
+        scale_timeouts(&mut config, self.round_trip);
         (self.tune)(&mut config);
         config
     }
@@ -175,8 +203,15 @@ impl Config {
                 group_of(name).map_err(|error| InvalidConfig::new(field, name, error.allowed()))?;
             }
         }
-        let is_bounded = self.stop_timeout <= Duration::from_secs(24 * 3600);
-        InvalidConfig::require(is_bounded, "stop_timeout", self.stop_timeout, "at most a day")?;
+        for (field, time) in [("stop_timeout", self.stop_timeout), ("stop_delay", self.stop_delay)] {
+            InvalidConfig::require(time <= Duration::from_secs(24 * 3600), field, time, "at most a day")?;
+        }
+        InvalidConfig::require(
+            self.round_trip <= Duration::from_secs(1),
+            "round_trip",
+            self.round_trip,
+            "at most 1s",
+        )?;
         InvalidConfig::require(
             self.cache_bytes >= 1 << 20,
             "cache_bytes",
@@ -191,8 +226,11 @@ impl Config {
 impl Checkable for Config {
     fn check(&self) -> Result<(), InvalidConfig> {
         self.check_common()?;
-        check_seed(&self.seed)?;
-        port("listen", &self.listen)?;
+        let mut bound = self.clone();
+        if port("listen", &self.listen)? == 0 {
+            bound.set_bound_port("any:1");
+        }
+        check_seed(&bound.seed)?;
         self.advertised()?;
         self.secrets().map(drop)
     }
@@ -215,8 +253,27 @@ impl fmt::Debug for Config {
             .field("node", &self.node)
             .field("http", &self.http)
             .field("stop_timeout", &self.stop_timeout)
+            .field("stop_delay", &self.stop_delay)
+            .field("round_trip", &self.round_trip)
             .field("cache_bytes", &self.cache_bytes)
             .finish_non_exhaustive()
+    }
+}
+
+/// Raises each of Raft's default timeouts that is too short for this round trip.
+fn scale_timeouts(config: &mut quorate_raft::Config, round_trip: Duration) {
+    let raise = |time: &mut Duration, round_trips: u32| *time = (*time).max(round_trip * round_trips);
+    raise(&mut config.heartbeat_interval, 2);
+    raise(&mut config.election_timeout_min, 10);
+    raise(&mut config.election_timeout_max, 20);
+    raise(&mut config.disk_stall_max, 40);
+    // A call must outlast an election that needs a second round.
+    raise(&mut config.proposal_timeout, 60);
+    raise(&mut config.read_timeout, 60);
+    let Some(seed) = &mut config.seed else { return };
+    raise(&mut seed.interval, 4);
+    if let Some(autopilot) = &mut seed.autopilot {
+        raise(&mut autopilot.stable_after, 60);
     }
 }
 
@@ -228,7 +285,7 @@ pub(super) fn check_seed(seed: &str) -> Result<(), InvalidConfig> {
     })
 }
 
-fn port(field: &'static str, address: &str) -> Result<u16, InvalidConfig> {
+pub(super) fn port(field: &'static str, address: &str) -> Result<u16, InvalidConfig> {
     let is_host = |host: &str| {
         let is_name = host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
         !host.is_empty() && (is_name || (host.starts_with('[') && host.ends_with(']')))
@@ -252,3 +309,6 @@ pub(super) fn group_of(service: &str) -> Result<u64, InvalidConfig> {
     )?;
     Ok(NodeId::from_name(service).get())
 }
+
+/// The longest round trip that Raft's default timeouts suit.
+const DEFAULT_ROUND_TRIP: Duration = Duration::from_millis(30);
