@@ -197,6 +197,11 @@ pub(crate) enum Command {
         /// The new leader
         node: NodeId,
     },
+    /// End a dispute: keep this voter's state, and back up and rebuild the replicas that differ from it
+    KeepReplica {
+        /// The voter whose state is kept
+        node: NodeId,
+    },
     /// Commit an application version that all members have declared. They then cannot go back to an older program
     CommitVersion {
         /// The version

@@ -41,6 +41,7 @@ pub(crate) async fn run(admin: &Admin, command: &Command) -> Result<Report, Fail
                 status: 0,
             })
         }
+        Command::KeepReplica { node } => keep_replica(admin, *node).await,
         Command::Snapshot { nodes } => snapshot(admin, nodes.clone()).await,
         Command::Backup { file } => backup(admin, file).await,
     }
@@ -74,37 +75,55 @@ fn members(members: &Members) -> Report {
 }
 
 fn health(members: &[MemberHealth]) -> Report {
-    let row =
-        |MemberHealth { member, problem, is_leader, term, applied, dropped_fields, .. }: &MemberHealth| {
-            let (address, mut health) =
-                (or_dash(Some(&member.address)), problem.as_deref().unwrap_or("ok").to_owned());
-            if !dropped_fields.is_empty() {
-                health += &format!("; it has dropped the stored fields {}", dropped_fields.join(", "));
-            }
-            [
-                member.id.to_string(),
-                address,
-                role(member, *is_leader),
-                or_dash(*term),
-                or_dash(*applied),
-                health,
-            ]
-        };
-    let object =
-        |MemberHealth { member, problem, is_leader, term, applied, dropped_fields, .. }: &MemberHealth| {
-            json!({
-                "id": id(member.id), "address": member.address, "role": member.role.to_string(), "leader": is_leader,
-                "term": term, "applied": applied, "healthy": problem.is_none(), "problem": problem,
-                "dropped_fields": dropped_fields,
-            })
-        };
+    let row = |MemberHealth {
+                   member,
+                   problem,
+                   is_leader,
+                   term,
+                   applied,
+                   dropped_fields,
+                   is_disputed,
+                   ..
+               }: &MemberHealth| {
+        let (address, mut health) =
+            (or_dash(Some(&member.address)), problem.as_deref().unwrap_or("ok").to_owned());
+        if *is_disputed {
+            health += "; disputed";
+        }
+        if !dropped_fields.is_empty() {
+            health += &format!("; it has dropped the stored fields {}", dropped_fields.join(", "));
+        }
+        [member.id.to_string(), address, role(member, *is_leader), or_dash(*term), or_dash(*applied), health]
+    };
+    let object = |MemberHealth {
+                      member,
+                      problem,
+                      is_leader,
+                      term,
+                      applied,
+                      dropped_fields,
+                      is_disputed,
+                      ..
+                  }: &MemberHealth| {
+        json!({
+            "id": id(member.id), "address": member.address, "role": member.role.to_string(), "leader": is_leader,
+            "term": term, "applied": applied, "healthy": problem.is_none(), "problem": problem,
+            "dropped_fields": dropped_fields, "disputed": is_disputed,
+        })
+    };
     let is_healthy = members.iter().all(|member| member.problem.is_none());
     let tolerance =
         members.iter().filter(|it| it.is_leader).max_by_key(|it| it.term).and_then(|it| it.fault_tolerance);
+    let is_disputed = members.iter().any(|member| member.is_disputed);
+    let mut text = table(["ID", "ADDRESS", "ROLE", "TERM", "APPLIED", "HEALTH"], members.iter().map(row));
+    if is_disputed {
+        text += &format!("\n{}", dispute_advice("keep-replica"));
+    }
     Report {
-        text: table(["ID", "ADDRESS", "ROLE", "TERM", "APPLIED", "HEALTH"], members.iter().map(row)),
+        text,
         json: json!({
-            "healthy": is_healthy, "fault_tolerance": tolerance, "members": Value::from_iter(members.iter().map(object)),
+            "healthy": is_healthy, "disputed": is_disputed, "fault_tolerance": tolerance,
+            "members": Value::from_iter(members.iter().map(object)),
         }),
         status: (!is_healthy).into(),
     }
@@ -165,6 +184,28 @@ async fn change(admin: &Admin, steps: &ChangeArguments) -> Result<Report, Failur
         format!("changing the members{}", String::from_iter(waiting))
     };
     Ok(members(&with_progress(admin.change_members(change), describe).await?))
+}
+
+async fn keep_replica(admin: &Admin, node: NodeId) -> Result<Report, Failure> {
+    let describe = async || format!("backing up and rebuilding the replicas that differ from node {node}");
+    let members = with_progress(admin.keep_replica(node), describe).await?;
+    let unreachable = Vec::from_iter(members.nodes.iter().filter(|it| it.lag.is_none()).map(|it| id(it.id)));
+    let mut text = format!("all reachable members have the state of node {node}\n");
+    for member in &unreachable {
+        text += &format!("node {member} was unreachable; repeat this command when it is back\n");
+    }
+    Ok(Report { text, json: json!({ "kept": id(node), "unreachable": unreachable }), status: 0 })
+}
+
+/// What `health` says about a dispute. `command` ends it.
+pub(crate) fn dispute_advice(command: &str) -> String {
+    format!(
+        "The replicas differ, and no majority has the same state. They still serve, but their answers may differ.\n\
+         The usual cause is an `apply` that reads a clock, draws a random ID or depends on the order of a `HashMap`.\n\
+         1. Start any missing voter, and finish any upgrade. That may end the dispute.\n\
+         2. Deploy a deterministic `apply`, one node at a time.\n\
+         3. Choose the node whose state to keep, and run `quorate-admin {command} NODE`.\n"
+    )
 }
 
 /// One member's failure does not hold up the others.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use futures_util::future::join_all;
-use quorate_raft::NodeId;
+use quorate_raft::{NodeId, Outcome};
 use quorate_sharded::partition::PartitionId;
 use quorate_sharded::{
     Client, ClientConfig, Context, Error, NodeState, NodeStatus, RangeStatus, Shard, Status,
@@ -40,6 +40,14 @@ pub(crate) enum Command {
         /// The version
         #[arg(id = "number", value_name = "VERSION")]
         version: u32,
+    },
+    /// End disputes: keep this node's replicas, and back up and rebuild the replicas that differ from them
+    KeepReplica {
+        /// The node whose state is kept
+        node: NodeId,
+        /// The ranges, such as p7; by default, all disputed ranges that the node holds
+        #[arg(value_parser = range)]
+        ranges: Vec<PartitionId>,
     },
     /// Download a backup of all ranges
     Backup {
@@ -78,7 +86,11 @@ impl Command {
     pub(crate) fn has_effect(&self) -> bool {
         matches!(
             self,
-            Self::Drain { .. } | Self::CommitVersion { .. } | Self::Restore { .. } | Self::Recover { .. }
+            Self::Drain { .. }
+                | Self::CommitVersion { .. }
+                | Self::KeepReplica { .. }
+                | Self::Restore { .. }
+                | Self::Recover { .. }
         )
     }
 }
@@ -111,6 +123,7 @@ pub(crate) async fn run(arguments: &Arguments, command: &Command) -> Result<Repo
                 client()?.commit_version(*version).await?;
                 done(format!("application version {version} is committed"))
             }
+            Command::KeepReplica { node, ranges } => keep_replica(&client()?, *node, ranges).await?,
             Command::Backup { file } => {
                 client()?.backup_to(file).await?;
                 done(format!("wrote {}", file.display()))
@@ -156,6 +169,8 @@ fn status(status: &Status) -> Report {
     let range_row = |range: &RangeStatus| {
         let note = if !range.has_majority {
             "no majority"
+        } else if range.is_disputed {
+            "disputed"
         } else if range.is_stuck {
             "stuck"
         } else {
@@ -169,7 +184,7 @@ fn status(status: &Status) -> Report {
         json!({
             "id": range.partition.id().to_string(), "start": start(range), "nodes": nodes_of(range),
             "leader": range.leader.map(|it| it.to_string()), "bytes": range.bytes, "has_majority": range.has_majority,
-            "stuck": range.is_stuck,
+            "stuck": range.is_stuck, "disputed": range.is_disputed,
         })
     };
     let nodes = table(["ID", "ADDRESS", "ZONE", "STATE", "REPLICAS"], status.nodes.iter().map(node_row));
@@ -205,12 +220,59 @@ async fn health(client: &Client<Opaque>) -> Result<Report, Error> {
     let objects = nodes.iter().zip(&problems).map(|(node, problem)| {
         json!({ "id": node.id.to_string(), "address": node.address, "healthy": problem.is_none(), "problem": problem })
     });
-    let notes = String::from_iter(lost.iter().map(|range| format!("range {range} has no majority\n")));
+    let mut notes = String::from_iter(lost.iter().map(|range| format!("range {range} has no majority\n")));
+    let disputed =
+        Vec::from_iter(ranges.iter().filter(|it| it.is_disputed).map(|it| it.partition.id().to_string()));
+    if !disputed.is_empty() {
+        let advice = crate::commands::dispute_advice("sharded keep-replica");
+        notes += &format!("\ndisputed ranges: {}\n{advice}", disputed.join(", "));
+    }
     Ok(Report {
         text: table(["ID", "ADDRESS", "HEALTH"], rows) + &notes + if is_stale { STALE } else { "" },
-        json: json!({ "healthy": is_healthy, "stale": is_stale, "nodes": Value::from_iter(objects), "unavailable_ranges": lost }),
+        json: json!({
+            "healthy": is_healthy, "stale": is_stale, "nodes": Value::from_iter(objects), "unavailable_ranges": lost,
+            "disputed_ranges": disputed,
+        }),
         status: (!is_healthy).into(),
     })
+}
+
+/// One range's failure does not hold up the others.
+async fn keep_replica(client: &Client<Opaque>, node: NodeId, named: &[PartitionId]) -> Result<Report, Error> {
+    let mut ranges = named.to_vec();
+    // The disputed ranges of which the node has no replica.
+    let mut elsewhere = Vec::new();
+    if named.is_empty() {
+        let status = client.status().await?;
+        if status.node(node).is_none() {
+            return Err(Error::Rejected(format!("node {node} is not in the cluster")));
+        }
+        for range in status.ranges.iter().filter(|range| range.is_disputed) {
+            if range.partition.replicas().contains(&node) {
+                ranges.push(range.partition.id());
+            } else {
+                elsewhere.push(range.partition.id().to_string());
+            }
+        }
+    }
+    let mut rows = Vec::new();
+    let mut objects = Vec::new();
+    let mut status = 0;
+    for range in ranges {
+        let error = client.keep_replica(range, node).await.err();
+        if let Some(error) = &error {
+            status = status.max(if error.outcome() == Outcome::Unknown { 3 } else { 1 });
+        }
+        let error = error.map(|error| error.to_string());
+        rows.push([range.to_string(), error.clone().unwrap_or_else(|| "ok".to_owned())]);
+        objects.push(json!({ "id": range.to_string(), "error": error }));
+    }
+    let mut text = table(["RANGE", "RESULT"], rows.into_iter());
+    if !elsewhere.is_empty() {
+        text += &format!("\nstill disputed, without a replica on node {node}: {}\n", elsewhere.join(", "));
+    }
+    let json = json!({ "kept": node.to_string(), "ranges": objects, "disputed_elsewhere": elsewhere });
+    Ok(Report { text, json, status })
 }
 
 const STALE: &str = "the metadata group has no majority; this is what one node has last seen\n";

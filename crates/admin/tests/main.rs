@@ -3,6 +3,7 @@
 #![cfg(feature = "tls")]
 #![expect(clippy::unwrap_used, reason = "a test helper panics as its test would")]
 
+mod disputes;
 mod kv;
 mod offline;
 mod sharded;

@@ -119,7 +119,7 @@ async fn a_store_that_a_majority_contradicts_is_backed_up_even_if_its_member_sto
         // This one starts with other rows, which pass its own checks.
         let mut store = Store::open(path.join("store3"), 0).unwrap();
         let disk = store.as_disk().unwrap();
-        disk.restore(&mut &other_state().await[..]).unwrap();
+        disk.restore(&mut &other_state("").await[..]).unwrap();
         disk.commit(&Checkpoint::default(), true).unwrap();
         drop(store);
         for id in 1..=3 {
@@ -142,9 +142,39 @@ async fn a_store_that_a_majority_contradicts_is_backed_up_even_if_its_member_sto
     }
 }
 
-async fn other_state() -> Vec<u8> {
+#[tokio::test(start_paused = true)]
+async fn stores_that_all_differ_serve_until_one_is_kept() {
+    let directory = tempfile::tempdir().unwrap();
+    let network = MemoryNetwork::new(1.into());
+    let mut members = Vec::new();
+    for id in 1..=3 {
+        let mut store = Store::open(directory.path().join(format!("store{id}")), 0).unwrap();
+        let disk = store.as_disk().unwrap();
+        disk.restore(&mut &other_state(&id.to_string()).await[..]).unwrap();
+        disk.commit(&Checkpoint::default(), true).unwrap();
+    }
+    for id in 1..=3 {
+        members.push(start(&network, directory.path(), id, 3).await);
+    }
+    for (id, member) in (1..).zip(&members) {
+        member.node().wait(|status| status.is_disputed).await.unwrap();
+        assert_eq!(member.get("only here").await.unwrap().unwrap().value, format!("{id}"));
+        member.health().unwrap();
+    }
+
+    members[1].node().keep_replica().await.unwrap();
+    for (id, member) in (1..).zip(&members) {
+        assert_eq!(member.get("only here").await.unwrap().unwrap().value, "2");
+        let files = fs::read_dir(directory.path()).unwrap().map(|entry| entry.unwrap().file_name());
+        let backups =
+            files.filter(|name| name.to_str().unwrap().starts_with(&format!("store{id}.diverged-")));
+        assert_eq!(backups.count(), usize::from(id != 2));
+    }
+}
+
+async fn other_state(value: &str) -> Vec<u8> {
     let directory = tempfile::tempdir().unwrap();
     let member = start(&MemoryNetwork::new(1.into()), directory.path(), 1, 1).await;
-    member.put("only here", "").await.unwrap();
+    member.put("only here", value.to_owned()).await.unwrap();
     member.node().local(|store| store.snapshot().into()).await.unwrap()
 }

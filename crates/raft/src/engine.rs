@@ -295,6 +295,7 @@ impl Engine {
                 self.snapshots.failed(state, reason);
             }
             Completion::Tried(result) => self.trial_ended(result),
+            Completion::BackedUp(has_succeeded) => self.backup_ended(has_succeeded),
             Completion::Report(event) => state.event(*event),
             Completion::Digest(index, digest) => self.verification.digest_computed(state, index, digest),
         }
@@ -364,6 +365,7 @@ impl Core for Engine {
             EngineInput::Unsent(envelope) => self.proposals.unsent(state, &envelope),
             EngineInput::Read { id, level } => self.reads.read(state, &self.applying, id, level),
             EngineInput::Admin { id, request: AdminRequest::Snapshot } => self.snapshots.request(state, id),
+            EngineInput::Admin { id, request: AdminRequest::KeepReplica } => self.keep_replica(id),
             EngineInput::Admin { id, request: AdminRequest::ReserveStop(time) } => {
                 let is_removed = self.readiness.is_removed(state);
                 self.stop_checks.request(state, id, time, is_removed)

@@ -253,13 +253,16 @@ impl Shared {
             status.nodes.iter().map(|node| node.id).filter(|node| metadata.answers(*node)).map(report),
         )
         .await;
-        let reports = answers.iter().flat_map(|(node, reports)| {
-            reports.iter().map(|it| ((it.partition, it.epoch), (*node, it.bytes)))
-        });
+        let reports = answers
+            .iter()
+            .flat_map(|(node, reports)| reports.iter().map(|it| ((it.partition, it.epoch), (*node, it))));
         let reports = std::collections::BTreeMap::from_iter(reports);
         for range in &mut status.ranges {
-            (range.leader, range.bytes) =
-                reports.get(&(range.partition.id(), range.partition.epoch())).copied().unzip();
+            if let Some((leader, report)) = reports.get(&(range.partition.id(), range.partition.epoch())) {
+                range.leader = Some(*leader);
+                range.bytes = Some(report.bytes);
+                range.is_disputed = report.is_disputed;
+            }
         }
         status
     }

@@ -78,6 +78,8 @@ pub(crate) enum Admin {
     Health,
     /// For the node itself.
     ReserveStop(Duration),
+    /// For the node whose replica of the range is kept.
+    KeepReplica(PartitionId),
 }
 
 /// What a node has of a group.
@@ -211,6 +213,8 @@ pub(crate) struct Report {
     /// `None` from release 0.1.2.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) activity: Option<Activity>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_disputed: bool,
 }
 
 #[derive(Clone, Copy, Serialize, Deserialize)]

@@ -101,6 +101,39 @@ async fn a_replica_that_diverges_is_quarantined_and_rebuilt() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_disputed_range_serves_until_an_operator_keeps_one_replica() {
+    let cluster = ShardedCluster::new(3, |config| {
+        config.raft.quarantine = true;
+        config.remote_admin = true;
+    })
+    .await;
+    cluster.split(2).await;
+    let mut events = cluster.servers[&1].events();
+    cluster.client.propose("01", Command::Draw).await.unwrap();
+    until_event(&mut events, |it| matches!(it, Event::Raft { event: RaftEvent::Disputed { .. }, .. })).await;
+    let status = cluster.until(|status| status.ranges[1].is_disputed).await;
+    assert!(!status.ranges[0].is_disputed);
+    assert_eq!(cluster.client.propose("01", Command::Append(7)).await.unwrap(), 2);
+    for node in 1..=3 {
+        cluster.client.node_health(node).await.unwrap();
+        cluster.client.reserve_stop(node, ms(0)).await.unwrap();
+    }
+
+    let range = status.ranges[1].partition.id();
+    let refused = cluster.client.keep_replica(range, 9).await;
+    assert!(matches!(refused, Err(quorate_sharded::Error::Rejected(_))), "{refused:?}");
+    cluster.client.keep_replica(range, 2).await.unwrap();
+    let is_backed_up = |it: &Event| {
+        matches!(it, Event::Raft { event: RaftEvent::StateBackedUp { backup: Some(_), .. }, .. })
+    };
+    until_event(&mut events, is_backed_up).await;
+    cluster.client.propose("01", Command::Append(8)).await.unwrap();
+    sleep(ms(5000)).await;
+    assert!(!cluster.client.status().await.unwrap().ranges[1].is_disputed);
+    assert_eq!(scan(&cluster.client).await["01"].history[1..], [7, 8]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_node_with_ranges_neither_forms_a_cluster_nor_joins_another() {
     let mut old = ShardedCluster::new(1, |config| config.replicas = 1).await;
     old.client.propose("a", Command::Append(1)).await.unwrap();

@@ -29,6 +29,8 @@ pub(crate) enum Command {
     /// Adds this many large numbers to the history.
     Pad(usize),
     Diverge,
+    /// Each replica appends another number.
+    Draw,
 }
 
 impl Shard for Store {
@@ -48,6 +50,7 @@ impl Shard for Store {
             Command::Resize(bytes) => slot.bytes = bytes,
             Command::Pad(count) => slot.history.extend(vec![i64::MAX; count]),
             Command::Diverge => slot.history.push(DISSENTERS.replace(0)),
+            Command::Draw => slot.history.push(DRAWS.replace(DRAWS.get() + 1)),
             Command::Panic => panic!("as requested"),
         }
         slot.history.len()
@@ -140,6 +143,7 @@ pub(crate) const UNMIGRATABLE: &str = "unmigratable";
 thread_local! {
     /// How many more replicas apply [`Command::Diverge`] differently.
     pub(crate) static DISSENTERS: Cell<i64> = const { Cell::new(0) };
+    static DRAWS: Cell<i64> = const { Cell::new(0) };
 }
 
 fn text(key: &[u8]) -> String {

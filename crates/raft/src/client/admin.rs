@@ -52,6 +52,8 @@ pub struct MemberHealth {
     pub fault_tolerance: Option<usize>,
     /// The stored fields whose data it [has dropped](crate::Node::dropped_fields).
     pub dropped_fields: Vec<String>,
+    /// Whether it knows of a [dispute](crate::Status::is_disputed), which does not make it unhealthy.
+    pub is_disputed: bool,
 }
 
 impl Admin {
@@ -122,6 +124,28 @@ impl Admin {
         Ok(EntryId::new(term, index))
     }
 
+    /// Ends a dispute: keeps one voter's state, and backs up and rebuilds the replicas that differ from it, as
+    /// [`Node::keep_replica`](crate::Node::keep_replica) does on that voter.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::Refused`] with the reason, if no state has changed. After [`ClientError::Indeterminate`], repeat the
+    /// call with the same node to resume it.
+    #[doc(alias("resolve dispute", "divergence"))]
+    pub async fn keep_replica(&self, node: impl Into<NodeId>) -> Result<Members, ClientError> {
+        let node = node.into();
+        // A node that does not answer this question has certainly not begun.
+        self.call_member::<Health>(node, &AdminRequest::Health, self.0.config.timeout).await?;
+        match self.call_node::<MemberList>(node, &AdminRequest::KeepReplica, LONG_CALL_MAX).await {
+            Ok(members) => Ok(members.into()),
+            Err(ClientError::Unavailable(cause)) => Err(ClientError::Indeterminate(cause)),
+            Err(ClientError::Codec(_)) => Err(ClientError::Refused(format!(
+                "node {node} runs an earlier release; upgrade all members first"
+            ))),
+            Err(error) => Err(error),
+        }
+    }
+
     /// Asks a member whether it is [safe to stop](crate::handle::Replicated::safe_to_stop).
     ///
     /// # Errors
@@ -168,7 +192,15 @@ impl Admin {
                 .call_node(member.id, &AdminRequest::Health, 2 * self.0.config.attempt_timeout)
                 .await
             {
-                Ok(Health { problem, is_leader, term, applied, fault_tolerance, dropped_fields }) => {
+                Ok(Health {
+                    problem,
+                    is_leader,
+                    term,
+                    applied,
+                    fault_tolerance,
+                    dropped_fields,
+                    is_disputed,
+                }) => {
                     let (term, applied) = (Some(term), Some(applied));
                     return Ok(MemberHealth {
                         member,
@@ -178,6 +210,7 @@ impl Admin {
                         applied,
                         fault_tolerance,
                         dropped_fields,
+                        is_disputed,
                     });
                 }
                 Err(ClientError::AdminDisabled) if matches!(self.0.route, Route::Remote(_)) => {
@@ -186,8 +219,16 @@ impl Admin {
                 Err(ClientError::Unavailable(cause)) => unreached.or(Some(cause)),
                 Err(error) => Some(error.to_string()),
             };
-            let (is_leader, term, applied, fault_tolerance, dropped_fields) = Default::default();
-            Ok(MemberHealth { member, problem, is_leader, term, applied, fault_tolerance, dropped_fields })
+            Ok(MemberHealth {
+                member,
+                problem,
+                is_leader: false,
+                term: None,
+                applied: None,
+                fault_tolerance: None,
+                dropped_fields: Vec::new(),
+                is_disputed: false,
+            })
         };
         join_all(members.nodes.into_iter().map(ask)).await.into_iter().collect()
     }

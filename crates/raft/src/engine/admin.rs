@@ -51,7 +51,10 @@ impl Call {
     fn step(&self, state: &State, report: &Report, leader: NodeId) -> Result<Step, AdminError> {
         match self.request {
             AdminRequest::Members => Ok(Step::Done),
-            AdminRequest::StepDown | AdminRequest::Snapshot | AdminRequest::ReserveStop(_) => Ok(Step::Wait),
+            AdminRequest::StepDown
+            | AdminRequest::Snapshot
+            | AdminRequest::ReserveStop(_)
+            | AdminRequest::KeepReplica => Ok(Step::Wait),
             AdminRequest::TransferLeadership(target) if target == leader => Ok(Step::Done),
             AdminRequest::TransferLeadership(target) => {
                 if self.sent.is_some() || report.is_healthy_voter(target) {

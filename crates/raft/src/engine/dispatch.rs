@@ -96,6 +96,7 @@ impl Engine {
                 self.reads.lease_read_requested(state, from, boot, sequence)
             }
             Control::Comparison(message) => self.verification.comparison_received(state, from, message),
+            Control::Dispute(message) => self.dispute_received(from, message),
             Control::Verify(index) if from_leader => self.verification.digest_requested(state, index),
             Control::Digest(index, digest) => self.verification.digest_received(state, from, index, digest),
             Control::Diverged(index, node) if from_leader => {

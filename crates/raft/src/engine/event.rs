@@ -97,6 +97,36 @@ pub enum Event {
         /// The last applied entry when the states were compared.
         index: Index,
     },
+    /// This node has learned that the replicas differ and that no majority has the same state. It goes on serving, and
+    /// [`Status::is_disputed`](crate::Status::is_disputed) is set while the [dispute](crate::manual::repair#disputes) lasts.
+    #[doc(alias("divergence", "nondeterminism"))]
+    #[non_exhaustive]
+    Disputed {
+        /// The usual causes and the remedy, for an operator.
+        advice: &'static str,
+    },
+    /// An operator has kept one replica's state, and all reachable members now have that state.
+    #[non_exhaustive]
+    ReplicaKept {
+        /// The replica that was kept.
+        node: NodeId,
+    },
+    /// This node's state differs from the one that is kept, and may be replaced now.
+    #[non_exhaustive]
+    StateBackedUp {
+        /// The last entry that the state has applied.
+        index: Index,
+        /// The backup's path, or its name in the log's directory. `None` if the storage keeps no backups.
+        backup: Option<String>,
+    },
+    /// This node's state differs from the one that is kept, and could not be backed up.
+    #[non_exhaustive]
+    BackupFailed {
+        /// The last entry that the state has applied.
+        index: Index,
+        /// The error of the storage or the state machine.
+        reason: String,
+    },
     /// The state has no encoding, so the node took no snapshot. Its log grows until a later attempt succeeds.
     #[non_exhaustive]
     SnapshotFailed {

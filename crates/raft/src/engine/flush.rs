@@ -45,6 +45,7 @@ impl Engine {
             }
             replication::flush_appends(&mut self.state);
         }
+        self.finish_resolution();
         while self.applying.dispatched() < self.state.log.commit() {
             let Some(batch) = self.applying.next_batch(&mut self.state, self.verification.target()) else {
                 break;

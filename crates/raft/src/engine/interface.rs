@@ -106,6 +106,9 @@ pub enum AdminRequest {
     /// Commit this application version, if all members have declared it. See
     /// [`manual_version_commit`](crate::Config::manual_version_commit).
     CommitVersion(u32),
+    /// On the leader: rebuild each reachable replica whose state differs from this node's. Answered within
+    /// `change_timeout` or a minute, whichever is longer. Under a custom driver, a replica writes no backup first.
+    KeepReplica,
 }
 
 /// An action for the driver. Carry them out in order.

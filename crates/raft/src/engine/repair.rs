@@ -24,7 +24,7 @@ use super::tasks::{HealStep, Task};
 use super::{Engine, Event, membership, replication};
 use crate::storage::{Damage, Recovered};
 use crate::types::entry::{EntryPayload, Index};
-use crate::types::envelope::{Control, Envelope, LogState, Repair};
+use crate::types::envelope::{Control, Dispute, Envelope, LogState, Repair};
 use crate::types::error::Misconfiguration;
 use crate::types::membership::VoterAddresses;
 
@@ -56,6 +56,17 @@ impl Engine {
         self.repairs.as_ref().is_some_and(|repairs| {
             repairs.disputed_until.is_some() || self.verification.has_found_dispute(&self.state)
         })
+    }
+
+    /// The leader has found a dispute. It repeats the report while that lasts.
+    pub(super) fn dispute_reported(&mut self) {
+        self.repairs.get_or_insert_default().disputed_until = Some(self.state.now + memory(&self.state));
+    }
+
+    pub(super) fn forget_dispute(&mut self) {
+        if let Some(repairs) = &mut self.repairs {
+            repairs.disputed_until = None;
+        }
     }
 
     pub(super) fn is_suspended(&self) -> bool {
@@ -226,7 +237,7 @@ impl Engine {
             state
                 .peers()
                 .into_iter()
-                .for_each(|peer| state.send_control(peer, Control::Repair(Repair::Disputed)));
+                .for_each(|peer| state.send_control(peer, Control::Dispute(Dispute::Open)));
         }
         let is_stuck = state.leadership().is_some_and(|leadership| leadership.quorum_needs_snapshot(state));
         if is_stuck && repairs.corrupt_snapshot == Some(self.applying.dispatched()) {
@@ -321,13 +332,12 @@ impl Engine {
                 if state.is_leader() && floor != NOT_YET && floor <= state.log.last() {
                     self.snapshots.require(floor);
                     replication::rebuild_requested(state, from, floor);
+                    self.peer_awaits_rebuild(from);
                 }
             }
             (Repair::Extend(index), None) => self.extend_log(index),
             (Repair::Contradicted(index), None) if from_leader => self.contradicted(index),
-            (Repair::Disputed, None) if from_leader => {
-                repairs.disputed_until = Some(state.now + memory(state));
-            }
+            (Repair::Disputed, None) if from_leader => self.dispute_reported(),
             _ => {}
         }
     }

@@ -45,8 +45,8 @@ pub struct Status {
     pub availability: Availability,
     /// Whether its log is known to be corrupt, so that it would not open again.
     pub has_damaged_log: bool,
-    /// With [`quarantine`](crate::Config::quarantine): whether the replicas' states are known to differ, and no majority
-    /// agrees with either. They still answer calls, and some answers may be wrong.
+    /// Whether the replicas' states are known to differ, and no majority has the same one. The replicas stay healthy and answer
+    /// calls, but their answers may differ. See [disputes](crate::manual::repair#disputes).
     pub is_disputed: bool,
     /// On a leader: how many more voters can fail. One that is silent, behind, stalled or damaged counts as failed.
     pub fault_tolerance: Option<usize>,

@@ -166,7 +166,7 @@ impl StopChecks {
 
     fn reply(&self, state: &mut State, own: &Status, origin: NodeId, number: u64) {
         let version = state.configuration().version;
-        let is_healthy = own.availability == Availability::Ready && !own.has_damaged_log && !own.is_disputed;
+        let is_healthy = own.availability == Availability::Ready && !own.has_damaged_log;
         let obstacle = match own.leader.filter(|_| is_healthy && !self.is_unsettled) {
             _ if state.now < state.reserved_until.max(self.stepping_down_until) => Obstacle::Stopping,
             _ if self.checks.iter().any(Check::reserves) => Obstacle::Reserving,

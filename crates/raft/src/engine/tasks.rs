@@ -31,6 +31,8 @@ pub(crate) enum Task {
     Heal(HealStep),
     /// Backs up a state that a majority contradicts. Only `Node` carries it out.
     KeepState,
+    /// Backs up a state that an operator has decided against. Only `Node` writes the backup.
+    BackUpState,
     /// Only `Node` gets it.
     TryMigration,
     /// Tells the state machine's task that this program is recorded as having read the node's data. Only `Node` gets it.
@@ -66,6 +68,8 @@ pub(crate) enum Completion {
     NoData,
     /// This many bytes of the leader's snapshot are durable.
     Stored(Download, u64),
+    /// Whether [`Task::BackUpState`] has succeeded.
+    BackedUp(bool),
     /// There are more files to remove.
     Garbage,
     /// The state has no encoding, for this reason.

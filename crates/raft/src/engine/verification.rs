@@ -5,6 +5,7 @@
 
 pub(super) mod dispute;
 mod requests;
+mod resolution;
 mod round;
 mod startup;
 
@@ -13,6 +14,7 @@ use std::time::Duration;
 
 use quorate_core::{NodeId, Time};
 
+use self::resolution::{RequestedBackup, Resolution};
 pub(super) use self::round::digest_tag;
 use self::round::{Digest, Round, Verdict};
 use self::startup::Startup;
@@ -48,10 +50,14 @@ pub(super) struct Verification {
     affordable: Time,
     /// The index of the last digest that this node gave, and whether its own round found a quorum against it.
     answered: Option<(Index, bool)>,
-    /// With quarantine: the term of the last round, and how many in a row have lacked an answer.
+    /// The term of the last round and, with quarantine, how many in a row have lacked an answer.
     judged: Term,
     incomplete: u8,
     next_alarm: Time,
+    /// Without quarantine: whether the last round found replicas that differ, and no quorum with one state.
+    lacks_majority: bool,
+    resolution: Option<Box<Resolution>>,
+    backup: Option<RequestedBackup>,
 }
 
 impl Verification {
@@ -62,7 +68,7 @@ impl Verification {
 
     /// On a leader: whether a round of this term has left a dispute open. One from an earlier term may be settled.
     pub(super) fn has_found_dispute(&self, state: &State) -> bool {
-        self.judged == state.term() && dispute::is_open(state)
+        self.judged == state.term() && (dispute::is_open(state) || (self.lacks_majority && state.is_leader()))
     }
 
     pub(super) fn gave_digest_at(&self, index: Index) -> bool {
@@ -80,6 +86,7 @@ impl Verification {
         (self.is_unconfirmed, state.is_unmatched) = (false, false);
         (self.answered, self.target, self.round) = (None, None, None);
         (self.requested, self.startup) = (None, Startup::Done);
+        self.backup = None;
     }
 
     /// The index beyond which nothing may be applied, because a digest is owed there.
@@ -109,8 +116,14 @@ impl Verification {
             if state.config.quarantine && self.next_round + RECHECK_AFTER <= state.now {
                 self.verified.clear();
             }
+            let is_requested =
+                self.resolution.as_ref().is_some_and(|resolution| resolution.needs_round(state));
+            if is_requested {
+                self.verified.clear();
+            }
             let can_answer = !state.is_quarantined() && !matches!(self.startup, Startup::Computing(..));
-            if is_due && can_answer && !sleep.is_asleep() && self.has_unverified_peer(state) {
+            if (is_due || is_requested) && can_answer && !sleep.is_asleep() && self.has_unverified_peer(state)
+            {
                 (self.last, self.ended) = (index, None);
                 let (term, began, digests) = (state.term(), state.now, BTreeMap::new());
                 self.round = Some(Box::new(Round { term, index, began, took: None, digests }));
@@ -127,21 +140,23 @@ impl Verification {
             .peers()
             .iter()
             .all(|(node, peer)| round.digests.contains_key(node) || is_excused(peer));
-        let usual = if is_urgent { interval.min(state.config.proposal_timeout) } else { interval };
+        let is_awaited = is_urgent || self.resolution.is_some();
+        let usual = if is_awaited { interval.min(state.config.proposal_timeout) } else { interval };
         let patience = usual.max(self.time_to_decide(state, round, usual));
         if !is_complete && state.now.since(round.began) < took.saturating_mul(2).saturating_add(patience) {
             return false;
         }
         let (index, mut outliers) = (round.index, round.outliers(state.node()));
         self.verified = round.digests().map(|(node, _)| (node, index)).collect();
-        let ended = self.round.take().filter(|_| state.config.quarantine);
-        let is_repaired = ended.as_ref().is_some_and(|round| self.judge(state, round, is_complete));
-        self.ended = ended;
+        let ended = self.round.take().expect("the round was just looked at");
+        let is_repaired = self.conclude(state, ended, is_complete);
         if !outliers.is_empty() && !outliers.contains(&state.node()) && dispute::is_open(state) {
             outliers.push(state.node());
         }
-        let is_silent =
-            outliers.is_empty() || (state.config.quarantine && !is_repaired && state.now < self.next_alarm);
+        let is_resolving = self.resolution.as_ref().is_some_and(|resolution| !resolution.is_finished());
+        let is_silent = outliers.is_empty()
+            || is_resolving
+            || (state.config.quarantine && !is_repaired && state.now < self.next_alarm);
         if !is_silent {
             self.next_alarm = state.now + PAUSE_AFTER_ALARM;
         }
@@ -153,6 +168,21 @@ impl Verification {
             state.event(Event::Diverged { node, index });
         }
         !outliers.is_empty()
+    }
+
+    /// Acts on a round that has ended. Returns whether a quorum has one state, and the other replicas are quarantined.
+    fn conclude(&mut self, state: &mut State, round: Box<Round>, is_complete: bool) -> bool {
+        let is_repaired = state.config.quarantine && self.judge(state, &round, is_complete);
+        if let Some(resolution) = &mut self.resolution {
+            resolution.round_ended(state, &round);
+        }
+        if state.config.quarantine {
+            self.ended = Some(round);
+        } else {
+            self.judged = round.term;
+            self.lacks_majority = round.agreed(state).is_none() && !round.outliers(state.node()).is_empty();
+        }
+        is_repaired
     }
 
     /// How long a round without a quorum waits for a slow digest that could give it one.
@@ -229,6 +259,7 @@ impl Verification {
             return false;
         };
         match self.round.as_ref().filter(|round| round.term == state.term()) {
+            _ if self.resolution.is_some() => true,
             Some(round) => state.now.since(round.began) < interval,
             None => self.last != state.log.last() && self.has_unverified_peer(state),
         }
@@ -306,8 +337,11 @@ impl Verification {
 
 /// Whether replicas are compared, and quarantined if they differ.
 fn is_enforced(state: &State) -> bool {
-    state.config.quarantine
-        && state.attachment.has_digest
+    state.config.quarantine && compares_replicas(state)
+}
+
+fn compares_replicas(state: &State) -> bool {
+    state.attachment.has_digest
         && state.config.divergence_check_interval.is_some()
         && state.log.committed_configuration().revision.is_some()
 }

@@ -5,6 +5,7 @@ use quorate_driver::Error as DriverError;
 use tokio::sync::{broadcast, oneshot};
 
 use super::{AnyNode, Node};
+use crate::engine::status::Availability;
 use crate::engine::{AdminRequest, Event, Proposal};
 use crate::node::driver::Request;
 use crate::types::entry::EntryId;
@@ -139,6 +140,43 @@ impl<S: StateMachine> Node<S> {
         self.any.commit_version(version).await
     }
 
+    /// Keeps this node's state, and rebuilds each replica that differs from it. It ends a
+    /// [dispute](crate::manual::repair#disputes). Deploy a deterministic `apply` first.
+    ///
+    /// ```
+    /// use quorate_raft::error::AdminError;
+    /// use quorate_raft::{Node, StateMachine};
+    ///
+    /// async fn end_dispute(chosen: &Node<impl StateMachine>) -> Result<(), AdminError> {
+    ///     if chosen.status().is_disputed {
+    ///         chosen.keep_replica().await?;
+    ///     }
+    ///     Ok(())
+    /// }
+    /// ```
+    ///
+    /// This node becomes the leader. Each replica that differs writes a backup, and none is rebuilt before all have one. They
+    /// then answer no call until this node's snapshot has reached them. They keep their votes, and the members do not change.
+    ///
+    /// It returns the member list once all reachable members have this node's state. A member without a
+    /// [`lag`](crate::members::Member::lag) was unreachable, and is compared when it returns. If no replica differs, the call
+    /// only moves the leadership.
+    ///
+    /// # Cancel safety
+    ///
+    /// Once this node leads, the work continues if the future is dropped. Repeating the call waits for that work, or resumes it.
+    ///
+    /// # Errors
+    ///
+    /// [`AdminError::CannotLead`] on a learner, [`AdminError::Quarantined`], [`AdminError::NotCompared`] or
+    /// [`AdminError::BackupFailed`], after which no state has changed. [`AdminError::DiffersAgain`] if `apply` is still not
+    /// deterministic. [`AdminError::Interrupted`] after an election, or after `change_timeout` but at least a minute: repeat
+    /// the call.
+    #[doc(alias("resolve dispute", "divergence"))]
+    pub async fn keep_replica(&self) -> Result<Members, AdminError> {
+        self.any.keep_replica().await
+    }
+
     /// Sets [`ApplyContext::time`](crate::ApplyContext::time) to the leader's wall clock, even if that is earlier. Call
     /// it on any member, after correcting clocks that had moved the time into the future.
     ///
@@ -218,6 +256,14 @@ impl AnyNode {
 
     pub(crate) async fn commit_version(&self, version: u32) -> Result<(), AdminError> {
         self.admin(AdminRequest::CommitVersion(version)).await.map(drop)
+    }
+
+    pub(crate) async fn keep_replica(&self) -> Result<Members, AdminError> {
+        if self.status().availability == Availability::Quarantined {
+            return Err(AdminError::Quarantined);
+        }
+        self.transfer_leadership(self.id()).await?;
+        self.admin(AdminRequest::KeepReplica).await
     }
 
     pub(crate) fn events(&self) -> broadcast::Receiver<Event> {

@@ -3,6 +3,7 @@
 
 mod applier;
 mod disk;
+mod diverged;
 mod integrity;
 #[cfg(feature = "metrics")]
 mod metrics;
@@ -268,6 +269,9 @@ impl Host for RaftHost {
             }
             EngineOutput::Snapshot(SnapshotTask(Task::KeepState)) => {
                 self.ask(Job::KeepState(cx.core().lineage()))
+            }
+            EngineOutput::Snapshot(SnapshotTask(Task::BackUpState)) => {
+                self.ask(Job::BackUpState(cx.core().lineage()))
             }
             EngineOutput::Snapshot(SnapshotTask(Task::TryMigration)) => self.ask(Job::TryMigration),
             EngineOutput::Snapshot(SnapshotTask(Task::NoteDataRead)) => self.ask(Job::NoteDataRead),

@@ -31,9 +31,11 @@ impl<S: StateMachine> Handle for Node<S> {
         Handle::events(&*self.any)
     }
 
-    /// Succeeds while the node runs, is [`Availability::Ready`] and knows of no damage to its log, no
-    /// [dispute](Status::is_disputed) and no [failed migration](Status::has_failed_migration). It sends no message, so a partition is noticed after an election timeout,
+    /// Succeeds while the node runs, is [`Availability::Ready`] and knows of no damage to its log and no
+    /// [failed migration](Status::has_failed_migration). It sends no message, so a partition is noticed after an election timeout,
     /// and on a leader only with [`check_quorum`](crate::Config::check_quorum).
+    ///
+    /// A [dispute](Status::is_disputed) does not fail it, because the nodes must stay ready while the fix is rolled out.
     ///
     /// With an [autopilot](crate::seed::Autopilot), a process that starts or returns without a vote first waits until it has
     /// one, or is a stable spare beside a full set of voters. With a [`Seed`](crate::Seed), a member that has moved waits until
@@ -85,14 +87,6 @@ impl Handle for AnyNode {
                  `Log::open_healing` it is replaced once each group on it runs here and has a majority without this node, and \
                  otherwise start the node on an empty directory; if no majority is intact, use `quorate-admin recover` or \
                  restore a backup",
-            ));
-        }
-        if status.is_disputed {
-            return Err(Unhealthy::new(
-                "the replicas' states differ and no majority agrees with either, so answers may be wrong; start the missing \
-                 voters; in an upgrade that changes the digest, restart one node on another's version; \
-                 if they need a snapshot, they cannot decide, so back up both sides, remove the wrong one and those \
-                 voters in one change, and add them again with empty directories",
             ));
         }
         if status.has_failed_migration {

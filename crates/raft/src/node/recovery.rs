@@ -22,7 +22,7 @@ pub use self::file::NewFile;
 pub use self::founding::Founding;
 pub use self::skip::skip_command;
 pub use self::stream::BackupError;
-pub(crate) use self::stream::write_file;
+pub(crate) use self::stream::{write_backup, write_file};
 use crate::storage::{HardState, Recovered, Storage, StorageError, Write};
 use crate::types::entry::{Entry, EntryId, EntryPayload, Index, Membership};
 use crate::types::error::Misconfiguration;

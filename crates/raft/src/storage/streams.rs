@@ -4,6 +4,7 @@
 //! last. It holds a version (u8, 1), the stream's name and the end of each part (u64), both with a count (u32).
 
 use std::collections::BTreeSet;
+use std::io;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -47,7 +48,18 @@ pub trait SnapshotFiles: Send + Sync + 'static {
     fn backed_up_fields(&self) -> Result<Vec<String>, StorageError> {
         Ok(Vec::new())
     }
+
+    /// Stores a backup of the state at `index`, where an operator can get it, because another replica's state is about to
+    /// replace it. `write` produces the bytes. Returns the backup's name once it is durable. It is not one of the
+    /// [listed](Self::list) files. The default keeps nothing.
+    fn keep_diverged(&self, index: Index, write: WriteBackup<'_>) -> Result<Option<String>, StorageError> {
+        let _ = (index, write);
+        Ok(None)
+    }
 }
+
+/// Writes the contents of a backup file.
+pub(crate) type WriteBackup<'a> = Box<dyn FnOnce(&mut dyn io::Write) -> io::Result<()> + 'a>;
 
 /// The parts of a snapshot, from its start.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -137,6 +137,7 @@ pub(crate) enum Control {
     Diverged(Index, NodeId),
     Repair(Repair),
     Comparison(Comparison),
+    Dispute(Dispute),
     /// A step of the check with this number. Release 0.1.2 ignores it.
     StopCheck(u64, StopCheck),
 }
@@ -179,8 +180,25 @@ pub(crate) enum Repair {
     Confirmed(BootId),
     /// Any member's answer that too many voters have lost or damaged logs. It counts only while the receiver stays unrepaired.
     MajorityLost(BootId),
-    /// From a leader: some replicas differ, and no quorum agrees with either.
+    /// What a leader of release 0.1.3 sends for [`Dispute::Open`]. It makes a follower of that release unhealthy.
     Disputed,
+}
+
+/// Reports and resolves a dispute. Release 0.1.3 drops these messages as undecodable.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Dispute {
+    /// From a leader: some replicas differ, and no quorum has the same state.
+    Open,
+    /// From a leader whose state is kept: the receiver is to back up its own, once for the resolution with this number.
+    BackUp(u64),
+    /// The answer that the backup is durable.
+    BackedUp(u64),
+    /// The answer that it could not be written.
+    BackupFailed(u64),
+    /// From that leader: the receiver, which gave a digest at this index, is to enter quarantine.
+    Rebuild(Index),
+    /// From that leader: all reachable members have its state.
+    Resolved,
 }
 
 /// The messages by which a node that has started with data has its state compared. Release 0.1.2 ignores them.

@@ -170,7 +170,7 @@ async fn a_call_that_is_cancelled_during_the_wait_holds_up_no_other() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_replica_that_no_other_confirms_is_unhealthy_until_a_quorum_returns() {
+async fn a_replica_that_no_other_confirms_is_disputed_until_a_quorum_returns() {
     for id in [1, 3] {
         let mut group = Group::formed(0).await;
         [4, 5].into_iter().for_each(|id| group.network.isolate(id.into()));

@@ -3,7 +3,7 @@
 use futures_util::StreamExt;
 use quorate_raft::error::{ProposeError, ReadError};
 use quorate_raft::status::Availability;
-use quorate_raft::{Change, Event, Handle};
+use quorate_raft::{Event, Handle};
 use tokio::time::{sleep, timeout};
 
 use super::steps::*;
@@ -57,7 +57,7 @@ fn a_diverged_leader_seeds_no_new_disk() {
 }
 
 #[test]
-fn both_sides_of_a_dispute_are_named_and_unhealthy_until_a_third_decides() {
+fn both_sides_of_a_dispute_are_named_and_serve_until_a_third_decides() {
     for wrong in [1, 2] {
         case(quarantining, async |cluster| {
             cluster.crash(3);
@@ -72,11 +72,14 @@ fn both_sides_of_a_dispute_are_named_and_unhealthy_until_a_third_decides() {
             for pause in [2, 60] {
                 sleep(pause * SECOND).await;
                 for id in [1, 2] {
-                    assert!(node(cluster, id).health().unwrap_err().to_string().contains("states differ"));
+                    assert!(node(cluster, id).status().is_disputed && node(cluster, id).health().is_ok());
                 }
             }
             cluster.start(3).await.unwrap();
             all_hold(cluster, 31).await;
+            for id in 1..=3 {
+                node(cluster, id).wait(|status| !status.is_disputed).await.unwrap();
+            }
             for leader in [1, 2, 3] {
                 node(cluster, 3).transfer_leadership(leader).await.unwrap();
                 for _ in 0..50 {
@@ -89,7 +92,7 @@ fn both_sides_of_a_dispute_are_named_and_unhealthy_until_a_third_decides() {
 }
 
 #[test]
-fn the_advice_of_health_ends_a_dispute_that_no_third_can_decide() {
+fn keeping_a_replica_ends_a_dispute_that_no_third_can_decide() {
     for (wrong, right, has_new_disk) in [(1, 2, false), (2, 1, false), (1, 2, true), (2, 1, true)] {
         case(quarantining, async |cluster| {
             cluster.crash(3);
@@ -102,15 +105,8 @@ fn the_advice_of_health_ends_a_dispute_that_no_third_can_decide() {
                 cluster.start(3).await.unwrap()
             }
             sleep(10 * SECOND).await;
-            assert!(node(cluster, 3).health().unwrap_err().to_string().contains("in one change"));
-            node(cluster, right).change_members(Change::new().remove(wrong).remove(3)).await.unwrap();
-            for id in [wrong, 3] {
-                replace_disk(cluster, id).await;
-                node(cluster, right)
-                    .change_members(Change::new().add_voter(id, format!("memory:{id}")))
-                    .await
-                    .unwrap();
-            }
+            assert!(node(cluster, 3).status().is_disputed);
+            node(cluster, right).keep_replica().await.unwrap();
             all_hold(cluster, 90).await;
         });
     }

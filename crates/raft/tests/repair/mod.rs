@@ -4,6 +4,7 @@
 
 mod cases;
 mod comparison;
+mod disputes;
 mod divergence;
 mod list;
 mod seeds;
@@ -13,6 +14,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use quorate_raft::seed::Autopilot;
 use quorate_raft::{Config, Handle, Log, Node, NodeId, Seed, StartError};
 use quorate_sim::driver::{Boot, Program};
 use quorate_wal::{CrashFates, SimulatedDisk};
@@ -32,6 +34,7 @@ struct Hosts {
     is_on_disk: bool,
     has_parts: bool,
     has_seed: bool,
+    has_autopilot: bool,
     has_second_group: bool,
     check_interval: Option<Duration>,
     /// Whether a config names no other node, as in a cluster that grew from one, or behind a name of running processes.
@@ -63,6 +66,10 @@ impl Hosts {
         let listed = (1..=3u64).filter(|id| !self.lists_no_peer.get() || boot.node == (*id).into());
         let (ids, addresses): (Vec<_>, Vec<_>) = listed.map(|id| (id, format!("memory:{id}"))).unzip();
         let mut config = match self.has_seed {
+            true if self.has_autopilot => {
+                let autopilot = Autopilot::default().with_stable_after(3 * SECOND).with_remove_after(10 * SECOND);
+                Config::new(boot.node).seed(Seed::new(addresses.join(" "), 3).with_autopilot(autopilot))
+            }
             true => Config::new(boot.node).seed(Seed::new(addresses.join(" "), 3)),
             false => Config::new(boot.node).members(ids.into_iter().zip(addresses)),
         };

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use quorate_core::NodeId;
+use quorate_core::{NodeId, Outcome};
+use quorate_partition::PartitionId;
 use tokio::time::{Instant, sleep};
 
 use super::{Client, Shared};
@@ -40,6 +41,22 @@ impl<S: Shard> Client<S> {
     #[doc(alias = "finalize upgrade")]
     pub async fn commit_version(&self, version: u32) -> Result<(), Error> {
         self.0.commit_version(version).await
+    }
+
+    /// Ends the [dispute](RangeStatus::is_disputed) of a range: keeps this node's replica, and backs up and rebuilds those
+    /// that differ from it. Deploy a deterministic [`Shard`] first. It returns once all reachable replicas have that state.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Rejected`] if the node has no voting replica of the range, or another replica cannot write its backup. After
+    /// [`Error::Indeterminate`], repeat the call with the same node to resume it.
+    ///
+    /// # Cancel safety
+    ///
+    /// The rebuilds go on if the future is dropped.
+    #[doc(alias("resolve dispute", "divergence"))]
+    pub async fn keep_replica(&self, range: PartitionId, node: impl Into<NodeId>) -> Result<(), Error> {
+        self.0.keep_replica(range, node.into()).await
     }
 
     /// Asks a node for its [`health`](crate::Handle::health).
@@ -146,6 +163,24 @@ impl Shared {
         })
     }
 
+    fn keep_replica(&self, range: PartitionId, node: NodeId) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            if !self.metadata().await?.nodes.contains_key(&node.get()) {
+                return Err(Error::Rejected(format!("node {node} is not in the cluster")));
+            }
+            let mut peers = self.nodes.peers.clone();
+            peers.timeout = KEEP_TIMEOUT;
+            match peers.call(node, &Request::Admin(Admin::KeepReplica(range))).await {
+                Ok(answer) => accepted(answer).map(drop),
+                Err(error) if error.is_unreadable => Err(Error::Rejected(format!(
+                    "node {node} runs an earlier release; upgrade all nodes first"
+                ))),
+                Err(error) if error.outcome == Outcome::NotDone => Err(Error::Unavailable(error.to_string())),
+                Err(error) => Err(Error::Indeterminate(error.to_string())),
+            }
+        })
+    }
+
     /// Reads the current metadata, and learns the nodes' addresses.
     pub(super) async fn metadata(&self) -> Result<Metadata, Error> {
         let metadata: Metadata = self.ask(&Request::Metadata).await?;
@@ -187,3 +222,6 @@ pub(super) fn accepted(answer: Acted) -> Result<Acted, Error> {
 pub(super) fn in_doubt(error: Error) -> Error {
     if let Error::Unavailable(cause) = error { Error::Indeterminate(cause) } else { error }
 }
+
+/// The server's own timeout ends the call first, and the transport notices a dead server.
+const KEEP_TIMEOUT: Duration = Duration::from_secs(3600);

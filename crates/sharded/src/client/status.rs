@@ -80,6 +80,9 @@ pub struct RangeStatus {
     pub leader: Option<NodeId>,
     /// Its [size](crate::Shard::bytes), as its leader last measured it.
     pub bytes: Option<u64>,
+    /// Whether its replicas differ and no majority has the same state, as its leader last reported. The range still serves.
+    /// Only [`Client::status`](crate::Client::status) asks. [`Client::keep_replica`](crate::Client::keep_replica) ends the dispute.
+    pub is_disputed: bool,
 }
 
 /// What a server has observed.
@@ -117,7 +120,7 @@ pub enum Event {
         /// The panic's message, and the log entry.
         cause: String,
     },
-    /// A Raft node on this server has found or repaired damage, has diverged, has dropped stored fields, or has failed a snapshot or the
+    /// A Raft node on this server has found or repaired damage, has diverged or is disputed, has dropped stored fields, or has failed a snapshot or the
     /// trial of a migration.
     #[non_exhaustive]
     Raft {
@@ -169,6 +172,7 @@ impl Status {
             is_stuck: stuck.contains(&partition.id()),
             leader: None,
             bytes: None,
+            is_disputed: false,
         }));
         status.fault_tolerance =
             catalog.map().iter().map(|it| metadata.spare_votes(it)).min().flatten().unwrap_or(0);

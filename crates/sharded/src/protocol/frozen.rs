@@ -21,8 +21,15 @@ fn calls_and_answers_are_frozen() {
     let hand_over = |handover| line(Request::Act(8, Action::HandOver(2, handover)));
     let redirect = || Redirect::Stale(vec![map.lookup(b"k").clone()]);
     let nodes = || [(1, ("memory:1".to_owned(), true))].into();
-    let report =
-        Report { partition, epoch: 2, bytes: 9, split_at: Some(key()), is_cold: false, activity: None };
+    let report = Report {
+        partition,
+        epoch: 2,
+        bytes: 9,
+        split_at: Some(key()),
+        is_cold: false,
+        activity: None,
+        is_disputed: false,
+    };
     let lines = [
         line(Request::Call { target, key: key(), ticket, body: "b".into() }),
         line(Request::Map),
@@ -51,4 +58,21 @@ fn calls_and_answers_are_frozen() {
     ];
     assert_eq!(Vec::from_iter(include_str!("frozen.txt").lines()), lines);
     assert_eq!(PROTOCOL, ProtocolId::new(0x0050));
+}
+
+#[test]
+fn the_call_and_the_report_of_a_dispute_are_frozen() {
+    let partition = PartitionId::new(1);
+    let request = line(Request::Admin(Admin::KeepReplica(partition)));
+    assert_eq!(request, r"\xffQSD\x01\xfe\xfd\xff\xed\xe9\x05Admin\xed\xe9\x0bKeepReplica\x01");
+    let report = Report {
+        partition,
+        epoch: 2,
+        bytes: 9,
+        split_at: None,
+        is_cold: false,
+        activity: None,
+        is_disputed: true,
+    };
+    assert!(line(report).ends_with(r"\xe9\x0bis_disputed\xe2\xee"));
 }

@@ -1,5 +1,6 @@
 //! Carries out an operator's calls.
 
+use quorate_core::Outcome;
 use quorate_partition::{BoxError, PartitionId};
 use quorate_raft::error::AdminError;
 use quorate_raft::{Node, SerdeStateMachine, StateMachine};
@@ -38,6 +39,19 @@ impl Shared {
             Admin::CommitVersion(Some((range, version))) => self.commit_range(range, version).await,
             Admin::Health => Ok(verdict(self.health().map_err(|why| why.to_string()))),
             Admin::ReserveStop(time) => Ok(verdict(self.reserve_stop_in_time(time).await)),
+            Admin::KeepReplica(range) => self.keep_replica(range).await,
+        }
+    }
+
+    async fn keep_replica(&self, range: PartitionId) -> Result<Acted, BoxError> {
+        let group = self.view().groups.get(&range).map(|group| group.id);
+        let Some(node) = group.and_then(|group| self.replica(range, group)) else {
+            return Ok(Acted::Refused(format!("node {} has no replica of {range}", self.id)));
+        };
+        match node.keep_replica().await {
+            Ok(_) => Ok(Acted::Done),
+            Err(error) if error.outcome() == Outcome::NotDone => Ok(Acted::Refused(error.to_string())),
+            Err(error) => Err(error.into()),
         }
     }
 

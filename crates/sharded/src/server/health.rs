@@ -89,7 +89,6 @@ impl Shared {
                 || view.map().and_then(|map| map.get(*range)).is_some_and(|it| view.has_majority(it));
             let is_faulty = status.has_failed_migration
                 || (!replica.has_tried_migration && has_majority())
-                || status.is_disputed
                 || matches!(status.availability, Availability::Quarantined | Availability::DiskStalled);
             Some(format!("the replica of {range}: {}", is_faulty.then(|| replica.node.health().err())??))
         })

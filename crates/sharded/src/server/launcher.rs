@@ -111,15 +111,19 @@ pub(super) fn watch<M: StateMachine>(
         loop {
             match events.recv().await {
                 Ok(
-                    event @ (RaftEvent::Damaged { .. }
+                    event @ (RaftEvent::BackupFailed { .. }
+                    | RaftEvent::Damaged { .. }
+                    | RaftEvent::Disputed { .. }
                     | RaftEvent::Diverged { .. }
                     | RaftEvent::FieldsDropped { .. }
                     | RaftEvent::LogSetAside
                     | RaftEvent::MigrationFailed { .. }
                     | RaftEvent::Quarantined { .. }
                     | RaftEvent::Rebuilt
+                    | RaftEvent::ReplicaKept { .. }
                     | RaftEvent::RollbackDetected { .. }
-                    | RaftEvent::SnapshotFailed { .. }),
+                    | RaftEvent::SnapshotFailed { .. }
+                    | RaftEvent::StateBackedUp { .. }),
                 ) => publisher.emit(Event::Raft { range, event }),
                 Ok(_) | Err(RecvError::Lagged(_)) => {}
                 Err(RecvError::Closed) => return node.stopped().await,

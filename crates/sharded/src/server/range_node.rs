@@ -38,6 +38,7 @@ pub(super) trait AnyNode: Send + Sync {
     fn change_members(&self, change: Change) -> BoxFuture<'_, Result<Members, AdminError>>;
     fn transfer_leadership(&self, to: NodeId) -> BoxFuture<'_, Result<(), AdminError>>;
     fn snapshot(&self) -> BoxFuture<'_, Result<EntryId, AdminError>>;
+    fn keep_replica(&self) -> BoxFuture<'_, Result<Members, AdminError>>;
     fn reserve_stop(&self, time: Duration) -> BoxFuture<'_, Result<(), UnsafeToStop>>;
     fn shutdown(&self) -> BoxFuture<'_, StopReason>;
 
@@ -158,6 +159,10 @@ impl<S: Shard> AnyNode for TypedNode<S> {
 
     fn reserve_stop(&self, time: Duration) -> BoxFuture<'_, Result<(), UnsafeToStop>> {
         Box::pin(Replicated::reserve_stop(self, time))
+    }
+
+    fn keep_replica(&self) -> BoxFuture<'_, Result<Members, AdminError>> {
+        Box::pin(Node::keep_replica(self))
     }
 
     fn shutdown(&self) -> BoxFuture<'_, StopReason> {

@@ -53,7 +53,9 @@ pub(super) async fn measure(server: &Shared) -> Result<Infallible, BoxError> {
             let (load, application_version) =
                 (lock(&server.detector).load(id), node.status().application_version);
             let activity = Some(Activity { load, application_version });
-            let mut report = Report { partition: id, epoch, bytes, split_at, is_cold: false, activity };
+            let is_disputed = node.status().is_disputed;
+            let mut report =
+                Report { partition: id, epoch, bytes, split_at, is_cold: false, activity, is_disputed };
             match advice {
                 Some(Advice::SplitBySize(key) | Advice::SplitByLoad(key)) => {
                     let at = Bytes::from(key);

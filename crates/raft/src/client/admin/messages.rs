@@ -31,6 +31,8 @@ pub(in crate::client) enum AdminRequest {
         millis: u64,
     },
     CommitVersion(u32),
+    /// For the member whose state is kept. Answered with the member list.
+    KeepReplica,
 }
 
 impl AdminRequest {
@@ -131,6 +133,8 @@ pub(in crate::client) struct Health {
     pub(in crate::client) fault_tolerance: Option<usize>,
     #[serde(default)]
     pub(in crate::client) dropped_fields: Vec<String>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(in crate::client) is_disputed: bool,
 }
 
 pub(in crate::client) fn encode(message: &impl Serialize) -> Result<Bytes, Failure> {

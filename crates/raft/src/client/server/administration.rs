@@ -41,7 +41,10 @@ impl Administration {
         }
         if !matches!(
             request,
-            AdminRequest::Health | AdminRequest::ReserveStop { .. } | AdminRequest::BackupChunk { .. }
+            AdminRequest::Health
+                | AdminRequest::KeepReplica
+                | AdminRequest::ReserveStop { .. }
+                | AdminRequest::BackupChunk { .. }
         ) {
             ready(node).await?;
         }
@@ -53,6 +56,7 @@ impl Administration {
             AdminRequest::Transfer(to) => encode(&node.transfer_leadership(to.into()).await?),
             AdminRequest::Snapshot => node.snapshot().await.map(|last| encode(&(last.term, last.index)))?,
             AdminRequest::CommitVersion(version) => encode(&node.commit_version(version).await?),
+            AdminRequest::KeepReplica => encode(&MemberList::from(node.keep_replica().await?)),
             AdminRequest::Health => health(node),
             AdminRequest::ReserveStop { millis } => {
                 let permit = (caller.access < Access::Administer).then(|| self.stop_checks.try_acquire());
@@ -80,6 +84,7 @@ fn health(node: &AnyNode) -> Result<Bytes, Failure> {
         applied: status.applied,
         fault_tolerance: status.fault_tolerance,
         dropped_fields: node.dropped_fields(),
+        is_disputed: status.is_disputed,
     })
 }
 

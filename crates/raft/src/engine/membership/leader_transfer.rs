@@ -21,6 +21,8 @@ pub(crate) struct LeaderTransfer {
     attempt: Option<Attempt>,
     /// The earliest start of another attempt after one has failed.
     next_attempt: Time,
+    /// Whether the leader must stay, because the others are being given its state. It still hands over when it shuts down.
+    pub(crate) is_held: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -55,7 +57,8 @@ impl LeaderTransfer {
 
     /// A target that may stop would hand the leadership back.
     pub(crate) fn begin(&mut self, state: &mut State, target: NodeId) {
-        if state.leadership().and_then(|it| it.peer(target)).is_some_and(|peer| !peer.is_absent(state)) {
+        let peer = state.leadership().and_then(|leadership| leadership.peer(target));
+        if !self.is_held && peer.is_some_and(|peer| !peer.is_absent(state)) {
             self.attempt(state, target);
         }
     }
@@ -85,7 +88,8 @@ impl LeaderTransfer {
         let elapsed = state.now.since(attempt.began);
         if elapsed >= state.config.election_timeout_max {
             // Writes get a turn before the next attempt.
-            *self = Self { attempt: None, next_attempt: state.now + state.config.election_timeout_max };
+            self.attempt = None;
+            self.next_attempt = state.now + state.config.election_timeout_max;
             if leadership.lease_needs_entry(state) {
                 state.append_payload(EntryPayload::Blank);
             }

@@ -85,7 +85,7 @@ impl Round {
             && self.agreed(state).is_none()
     }
 
-    /// An unmatched node is unhealthy, so it must not wait for a long interval.
+    /// An unmatched node reports a dispute and sends no snapshot, so it must not wait for a long interval.
     pub(super) fn needs_repeat(&self, state: &State) -> bool {
         state.now.since(self.began) >= state.config.proposal_timeout
             && self.digests().any(|(node, _)| self.is_unmatched(state, node))
@@ -118,6 +118,10 @@ impl Round {
         self.digests()
             .filter(move |(_, digest)| digest.1 != reference.1 && is_comparable(digest.0))
             .map(|(node, _)| node)
+    }
+
+    pub(super) fn digest_of(&self, node: NodeId) -> Option<Digest> {
+        self.digests.get(&node).copied().flatten()
     }
 
     pub(super) fn digests(&self) -> impl Iterator<Item = (NodeId, Digest)> {

@@ -14,7 +14,8 @@ use quorate_driver::handle::Publisher;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, timeout};
 
-use super::integrity::{Policy, STEP_BYTES, ScrubTimer, keep_state};
+use super::diverged::{self, back_up_contradicted, back_up_overruled};
+use super::integrity::{Policy, STEP_BYTES, ScrubTimer};
 use super::observer::publish;
 use super::watchdog::Watchdog;
 use super::work::{Job, Quota, ReadJob, Replies};
@@ -201,7 +202,24 @@ impl Worker {
             Job::Apply(..) => applier,
             Job::Scrub => self.scrub(applier).await?,
             Job::KeepState(lineage) => {
-                self.aside(applier, none, move |applier| keep_state(applier, &lineage)).await?.0
+                let snapshots = self.snapshots.clone();
+                let back_up =
+                    move |applier: &mut AnyApplier| back_up_contradicted(applier, &lineage, &snapshots);
+                let (applier, event) = self.aside(applier, none, back_up).await?;
+                if let Some(event) = event.flatten() {
+                    inbox.complete(diverged::report(event));
+                }
+                applier
+            }
+            Job::BackUpState(lineage) => {
+                let snapshots = self.snapshots.clone();
+                let back_up =
+                    move |applier: &mut AnyApplier| back_up_overruled(applier, &lineage, &snapshots);
+                let (applier, reports) = self.aside(applier, none, back_up).await?;
+                for report in reports.into_iter().flatten() {
+                    inbox.complete(report);
+                }
+                applier
             }
             Job::DropEvents => {
                 self.feed.restart(applier.applied().index);

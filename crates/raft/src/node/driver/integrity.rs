@@ -1,4 +1,4 @@
-//! For the state machine's task: which errors lead to a quarantine, what is kept before a rebuild, and when to scrub.
+//! For the state machine's task: which errors lead to a quarantine, and when to scrub.
 
 use std::pin::Pin;
 use std::task::Context;
@@ -6,10 +6,8 @@ use std::time::Duration;
 
 use tokio::time::{Instant, Sleep, sleep};
 
-use crate::engine::{AnyApplier, ApplyError};
-use crate::node::recovery::write_file;
+use crate::engine::ApplyError;
 use crate::types::error::Misconfiguration;
-use crate::types::identity::Instance;
 
 #[derive(Clone, Copy)]
 pub(super) struct Policy {
@@ -34,18 +32,6 @@ impl Policy {
             cause.filter(|_| self.quarantines).map(Err).ok_or(error)
         })
     }
-}
-
-/// Backs up a state that a majority contradicts, unless an earlier process has done so.
-pub(super) fn keep_state(applier: &mut AnyApplier, lineage: &[Instance]) -> Result<(), ApplyError> {
-    // A restart then finds the same state, and so the same path.
-    applier.sync()?;
-    let Some(path) = applier.diverged_backup_path()?.filter(|path| !path.exists()) else { return Ok(()) };
-    let written = write_file(&path, lineage, applier.view()?, &|| true);
-    applier.check_damage()?;
-    written
-        .map(drop)
-        .map_err(|error| ApplyError::machine(format!("cannot back up the diverged state: {error}")))
 }
 
 /// Paces the scrub of an on-disk state machine. Opening a database reads little of it, so the first pass begins at once.

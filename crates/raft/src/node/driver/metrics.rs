@@ -67,8 +67,9 @@ impl Metrics {
             Event::MembersChanged(members) => {
                 self.voters.set(members.voters().count() as f64);
                 // A repair replaces a disk or a member. The change is also a new entry, so the replicas are compared again.
-                std::mem::take(&mut self.diverged).values().for_each(|gauge| gauge.set(0));
+                self.clear_diverged();
             }
+            Event::ReplicaKept { .. } => self.clear_diverged(),
             Event::SnapshotInstalled { .. } => self.snapshots_installed.increment(1),
             Event::Misconfigured(_) | Event::RollbackDetected { .. } => self.misconfigurations.increment(1),
             Event::FieldsDropped { fields, .. } => self.dropped_fields.increment(fields.len() as u64),
@@ -83,6 +84,12 @@ impl Metrics {
                 self.diverged.insert(*node, gauge);
             }
             _ => {}
+        }
+    }
+
+    fn clear_diverged(&mut self) {
+        for gauge in std::mem::take(&mut self.diverged).values() {
+            gauge.set(0);
         }
     }
 }

@@ -54,6 +54,7 @@ impl Observer {
         if status.availability == Availability::Ready && self.status.availability != Availability::Ready {
             self.was_ready.store(true, Ordering::Relaxed);
         }
+        let is_newly_disputed = status.is_disputed && !self.status.is_disputed;
         self.status = status;
         publish(&self.publisher, |published| {
             let status = Status { applied: status.applied.max(published.applied), ..status };
@@ -61,6 +62,9 @@ impl Observer {
         });
         #[cfg(feature = "metrics")]
         self.metrics.status(&status);
+        if is_newly_disputed {
+            self.event(Event::Disputed { advice: DISPUTE_ADVICE });
+        }
     }
 
     pub(super) fn token(&mut self, token: ReadToken) {
@@ -112,8 +116,20 @@ impl Observer {
             Event::Misconfigured(problem) => error!(%node, "{problem}"),
             Event::Diverged { node: replica, index } => error!(
                 %node, %replica, index,
-                "a replica's state differs from the others'; make `apply` deterministic, and start that replica empty"
+                "a replica's state differs from the others'; make `apply` deterministic, then choose the state to keep \
+                 with `quorate-admin keep-replica`"
             ),
+            Event::Disputed { advice } => error!(%node, "{advice}"),
+            Event::ReplicaKept { node: kept } => {
+                info!(%node, %kept, "the replicas have the state that was kept")
+            }
+            Event::StateBackedUp { index, backup: Some(backup) } => {
+                warn!(%node, index, backup, "backed up this node's state before its rebuild")
+            }
+            Event::StateBackedUp { index, backup: None } => {
+                warn!(%node, index, "this node's state is rebuilt without a backup, because its storage keeps none")
+            }
+            Event::BackupFailed { index, reason } => error!(%node, index, "{reason}"),
             Event::Damaged { cause } => error!(%node, %cause, "stored data is corrupt; check the disk"),
             Event::Quarantined { cause } => {
                 error!(%node, %cause, "quarantined until a peer rebuilds the state")
@@ -173,3 +189,8 @@ pub(super) fn publish(publisher: &Publisher<Status, Event>, change: impl FnOnce(
     // Signalling is slow, and no task waits on the `Node`'s own receiver.
     publisher.update_status(|status| change(status) && publisher.status_readers() > 1);
 }
+
+const DISPUTE_ADVICE: &str = "the replicas' states differ and no majority has the same one, so their answers may differ; \
+    the usual cause is an `apply` that reads a clock, draws a random ID or depends on the order of a `HashMap`; start any \
+    missing voter and finish any upgrade; if the dispute stays, deploy a deterministic `apply` one node at a time, then \
+    choose the state to keep with `quorate-admin keep-replica`";

@@ -134,6 +134,7 @@ pub(crate) enum Job {
     Restore(oneshot::Receiver<Result<SnapshotReader, ApplyError>>),
     Scrub,
     KeepState(Vec<Instance>),
+    BackUpState(Vec<Instance>),
     RewriteSessions,
     DropEvents,
     TryMigration,

@@ -146,22 +146,44 @@ pub(crate) fn write_file(
 ) -> Result<EntryId, BackupError> {
     let failed = |source| BackupError::File { path: path.into(), source };
     let new = NewFile::create(path).map_err(failed)?;
-    let output = Output { file: &new.file, checksum: 0, is_wanted, failure: None };
+    let last = view.last;
+    write_checksummed(&mut &new.file, lineage, view, is_wanted, &failed)?;
+    new.finish().map_err(failed)?;
+    Ok(last)
+}
+
+/// Writes the contents of a backup file.
+pub(crate) fn write_backup(out: &mut dyn Write, lineage: &[Instance], view: SnapshotView) -> io::Result<()> {
+    let failed = |source| BackupError::File { path: PathBuf::new(), source };
+    write_checksummed(out, lineage, view, &|| true, &failed).map_err(|error| match error {
+        BackupError::File { source, .. } => source,
+        error => io::Error::other(error),
+    })
+}
+
+/// `failed` describes an error of `file`.
+fn write_checksummed(
+    file: &mut dyn Write,
+    lineage: &[Instance],
+    view: SnapshotView,
+    is_wanted: &dyn Fn() -> bool,
+    failed: &dyn Fn(io::Error) -> BackupError,
+) -> Result<(), BackupError> {
+    let output = Output { file, checksum: 0, is_wanted, failure: None };
     let mut out = BufWriter::with_capacity(BUFFER_BYTES, output);
     let written = out
         .write_all(&Backup::header(view.last, lineage))
         .and_then(|()| view.writer.write_to(&mut out))
         .and_then(|()| out.flush());
-    let (Output { checksum, failure, .. }, _) = out.into_parts();
+    let (Output { file, checksum, failure, .. }, _) = out.into_parts();
     // The file's failure is the cause of the state machine's error, and must not pass if that ignored it.
     failure.map_or(Ok(()), Err).map_err(|failure| failure.map_or(ReadError::Stopped.into(), failed))?;
     written.map_err(|error| BackupError::Unencodable(error.to_string()))?;
-    (&new.file).write_all(&checksum.to_le_bytes()).and_then(|()| new.finish()).map_err(failed)?;
-    Ok(view.last)
+    file.write_all(&checksum.to_le_bytes()).map_err(failed)
 }
 
 struct Output<'a> {
-    file: &'a File,
+    file: &'a mut dyn Write,
     checksum: u32,
     is_wanted: &'a dyn Fn() -> bool,
     /// The file's error, or `Some(None)` if the backup was given up.

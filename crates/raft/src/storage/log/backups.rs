@@ -1,9 +1,13 @@
-//! Backups of the snapshots from which fields were dropped, named `raft-dropped-GROUP-INDEX+FIELD+FIELD.backup`.
+//! Backups in the log's directory:
+//!
+//! * `raft-dropped-GROUP-INDEX+FIELD+FIELD.backup`, of a snapshot from which fields were dropped;
+//! * `raft-diverged-GROUP-INDEX.backup`, of a state that another replica's has replaced.
 
-use std::io;
+use std::io::{self, BufWriter, Write};
 
 use quorate_wal::{Disk, File, Open};
 
+use crate::storage::streams::WriteBackup;
 use crate::types::entry::Index;
 
 /// Beyond the limit for the same fields it replaces the newest backup, because only the oldest may have the data.
@@ -33,6 +37,65 @@ pub(super) fn keep(
     disk.sync_directory().map(|()| name(index))
 }
 
+/// Replaces and removes no backup. Each holds a state that exists nowhere else, so at the limit it fails instead.
+pub(super) fn keep_diverged(
+    disk: &impl Disk,
+    group: u64,
+    index: Index,
+    write: WriteBackup<'_>,
+) -> io::Result<String> {
+    let prefix = format!("raft-diverged-{group}-");
+    let mut kept = disk.list()?;
+    kept.retain(|name| name.starts_with(&prefix) && name.ends_with(".backup"));
+    if kept.len() >= DIVERGED_MAX {
+        return Err(io::Error::other(format!(
+            "it has {DIVERGED_MAX} backups {prefix}*.backup; move them away"
+        )));
+    }
+    // A restart replays the log, which can give another state at the same index.
+    let mut name = format!("{prefix}{index}.backup");
+    let mut copy = 1;
+    while kept.contains(&name) {
+        copy += 1;
+        name = format!("{prefix}{index}-{copy}.backup");
+    }
+    let temporary = format!("{prefix}partial");
+    if let Err(error) = write_durably(disk, &temporary, write) {
+        // The log may need the space.
+        let _ = disk.remove(&temporary);
+        return Err(error);
+    }
+    disk.rename(&temporary, &name)?;
+    disk.sync_directory()?;
+    Ok(name)
+}
+
+fn write_durably(disk: &impl Disk, name: &str, write: WriteBackup<'_>) -> io::Result<()> {
+    let file = disk.open(name, Open::Empty)?;
+    let mut out = BufWriter::with_capacity(BUFFER_BYTES, Appender { file: &file, offset: 0 });
+    write(&mut out)?;
+    out.flush()?;
+    file.sync()
+}
+
+/// Writes a file from its start.
+struct Appender<'a, F> {
+    file: &'a F,
+    offset: u64,
+}
+
+impl<F: File> Write for Appender<'_, F> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.file.write_at(bytes, self.offset)?;
+        self.offset += bytes.len() as u64;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
 pub(super) fn fields(disk: &impl Disk, group: u64) -> io::Result<Vec<String>> {
     Ok(list(disk, group)?.iter().flat_map(|(_, label)| label.split('+').skip(1)).map(str::to_owned).collect())
 }
@@ -50,6 +113,8 @@ fn list(disk: &impl Disk, group: u64) -> io::Result<Vec<(Index, String)>> {
 
 const PREFIX: &str = "raft-dropped-";
 const BACKUPS_MAX: usize = 4;
+const DIVERGED_MAX: usize = 8;
+const BUFFER_BYTES: usize = 256 << 10;
 // Together they keep a name below 255 bytes.
 const FIELDS_MAX: usize = 5;
 const FIELD_CHARS_MAX: usize = 36;

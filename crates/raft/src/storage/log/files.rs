@@ -6,6 +6,7 @@ use quorate_wal::{Disk, Sealed};
 use super::backups;
 use super::errors::{failed, reading};
 use super::shared::lock;
+use crate::storage::streams::WriteBackup;
 use crate::storage::{SnapshotFiles, StorageError};
 use crate::types::entry::Index;
 
@@ -89,6 +90,13 @@ impl<D: Disk> SnapshotFiles for Files<D> {
             |error| StorageError::Failed(format!("cannot keep a backup of the snapshot at {index}: {error}"));
         self.current.with(|sealed| {
             backups::keep(sealed.disk(), self.group, index, fields, backup).map(Some).map_err(not_kept)
+        })
+    }
+
+    fn keep_diverged(&self, index: Index, write: WriteBackup<'_>) -> Result<Option<String>, StorageError> {
+        let not_kept = |error| StorageError::Failed(format!("cannot write to the log's directory: {error}"));
+        self.current.with(|sealed| {
+            backups::keep_diverged(sealed.disk(), self.group, index, write).map(Some).map_err(not_kept)
         })
     }
 

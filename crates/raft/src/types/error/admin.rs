@@ -121,13 +121,39 @@ pub enum AdminError {
         /// The version.
         version: u32,
     },
+    /// The replicas are not compared, so it is unknown which of them differ.
+    #[error(
+        "not done: the replicas are not compared; that needs a state machine with a digest, \
+         `divergence_check_interval` and format 2.1"
+    )]
+    NotCompared,
+    /// The replica that was to be kept is quarantined.
+    #[error("not done: this node is quarantined, so its state cannot be kept; choose another replica")]
+    Quarantined,
+    /// This member could not back up its state, so no replica was rebuilt.
+    #[error("not done: node {0} could not back up its state, so no replica was rebuilt; its log says why")]
+    BackupFailed(NodeId),
+    /// This member was rebuilt from the kept replica, and has since applied a command differently.
+    #[error(
+        "outcome unknown: node {0} was rebuilt and differs again, so `apply` is still not deterministic; deploy the fix \
+         on all nodes, and repeat the call"
+    )]
+    DiffersAgain(NodeId),
+    /// The kept replica lost the leadership, or the others did not all have its state in time.
+    #[error(
+        "outcome unknown: not all replicas have the kept state yet; check that each runs this release and has room for a \
+         backup, and repeat the call on the same node to continue"
+    )]
+    Interrupted,
 }
 
 impl AdminError {
     /// Whether the request took effect: not done, or unknown.
     pub fn outcome(&self) -> Outcome {
         match self {
-            Self::TimedOut | Self::Superseded | Self::Stopped => Outcome::Unknown,
+            Self::TimedOut | Self::Superseded | Self::Stopped | Self::DiffersAgain(_) | Self::Interrupted => {
+                Outcome::Unknown
+            }
             _ => Outcome::NotDone,
         }
     }

@@ -11,8 +11,8 @@ use super::configuration::{put_bytes, put_instances, put_list, put_optional, put
 use super::reader::{Reader, ReaderExt};
 use super::{WireError, put_id, put_message};
 use crate::types::envelope::{
-    Comparison, Contents, Control, ControlMessage, Envelope, Header, Hello, LogState, Obstacle, Profile,
-    Pulse, Repair, StopCheck,
+    Comparison, Contents, Control, ControlMessage, Dispute, Envelope, Header, Hello, LogState, Obstacle,
+    Profile, Pulse, Repair, StopCheck,
 };
 use crate::types::identity::Instance;
 use crate::types::membership::{Configuration, Replica, Report};
@@ -183,6 +183,7 @@ fn put_control(out: &mut BytesMut, control: &Control) {
             out.put_u64_le(word);
         }
         Control::StopCheck(number, step) => put_stop_check(out, *number, *step),
+        Control::Dispute(message) => put_dispute(out, *message),
         Control::Drain => out.put_u8(6),
         Control::Drained => out.put_u8(7),
         Control::Wake => out.put_u8(10),
@@ -274,6 +275,7 @@ fn decode_control(reader: &mut Reader) -> Result<Control, WireError> {
         32 => Control::Comparison(Comparison::Agreed(reader.u64()?, (reader.u32()?, reader.u64()?))),
         33 => Control::StopCheck(reader.u64()?, decode_stop_check(reader)?),
         34 => Control::Comparison(Comparison::Unmatched(reader.u64()?)),
+        35 => Control::Dispute(decode_dispute(reader)?),
         _ => return Err(WireError::Field("kind")),
     })
 }
@@ -317,6 +319,33 @@ fn decode_stop_check(reader: &mut Reader) -> Result<StopCheck, WireError> {
     })
 }
 
+fn put_dispute(out: &mut BytesMut, message: Dispute) {
+    let (step, word) = match message {
+        Dispute::Open => (0, 0),
+        Dispute::BackUp(number) => (1, number),
+        Dispute::BackedUp(number) => (2, number),
+        Dispute::BackupFailed(number) => (3, number),
+        Dispute::Rebuild(index) => (4, index),
+        Dispute::Resolved => (5, 0),
+    };
+    out.put_slice(&[35, step]);
+    out.put_u64_le(word);
+}
+
+fn decode_dispute(reader: &mut Reader) -> Result<Dispute, WireError> {
+    let step = reader.u8()?;
+    let word = reader.u64()?;
+    Ok(match (step, word) {
+        (0, 0) => Dispute::Open,
+        (1, number) => Dispute::BackUp(number),
+        (2, number) => Dispute::BackedUp(number),
+        (3, number) => Dispute::BackupFailed(number),
+        (4, index) => Dispute::Rebuild(index),
+        (5, 0) => Dispute::Resolved,
+        _ => return Err(WireError::Field("step")),
+    })
+}
+
 const VERSION: u8 = 2;
 const APPLICATION: &str = "application version";
 
@@ -341,6 +370,19 @@ mod tests {
                 prop_assert_eq!(&bytes, &[&[33][..], &number.to_le_bytes(), &[kind], fields].concat());
                 prop_assert!(decode_control(&mut Reader::new(bytes.slice(..cut.index(bytes.len())))).is_err());
                 prop_assert_eq!(decode_control(&mut Reader::new(bytes)), Ok(Control::StopCheck(number, step)));
+            }
+        }
+
+        #[test]
+        fn a_dispute_message_decodes_only_from_its_own_bytes(step in 0..8u8, word in prop_oneof![Just(0), any::<u64>()], cut in 0..10usize) {
+            let bytes = Bytes::from([&[35, step][..], &word.to_le_bytes()].concat());
+            prop_assert!(decode_control(&mut Reader::new(bytes.slice(..cut))).is_err());
+            let decoded = decode_control(&mut Reader::new(bytes.clone()));
+            prop_assert_eq!(decoded.is_ok(), matches!((step, word), (1..=4, _) | (0 | 5, 0)));
+            if let Ok(control) = decoded {
+                let mut out = BytesMut::new();
+                put_control(&mut out, &control);
+                prop_assert_eq!(out.freeze(), bytes);
             }
         }
 

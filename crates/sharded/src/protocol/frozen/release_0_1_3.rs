@@ -72,7 +72,15 @@ fn answers_are_frozen() {
         is_spare: true,
     };
     let activity = Some(Activity { load: 4, application_version: 5 });
-    let report = Report { partition: RANGE, epoch: 2, bytes: 3, split_at: None, is_cold: true, activity };
+    let report = Report {
+        partition: RANGE,
+        epoch: 2,
+        bytes: 3,
+        split_at: None,
+        is_cold: true,
+        activity,
+        is_disputed: false,
+    };
     let replicas = Replicas { without_vote: [6].into(), version: 7, voters: [(8, [9].into())].into() };
     let drained = |result: Result<(), Rejection>| line(result);
     let lines = [
@@ -187,6 +195,8 @@ const _: fn(Request) = |request| match request {
         | Admin::CommitVersion(_)
         | Admin::Health
         | Admin::ReserveStop(_) => {}
+        // `frozen.rs` has the later ones.
+        Admin::KeepReplica(_) => {}
         Admin::Recover { source: Source::Copy { .. } | Source::Salvage | Source::Empty, .. } => {}
     },
 };

@@ -42,6 +42,7 @@ fn requests_and_answers_are_frozen() {
         applied: 2,
         fault_tolerance: Some(3),
         dropped_fields: vec!["f".to_owned()],
+        is_disputed: false,
     };
     let lines = [
         line(AdminRequest::Members),
@@ -78,6 +79,21 @@ fn health_without_its_later_fields_is_read() {
     assert!(health.dropped_fields.is_empty());
 }
 
+#[test]
+fn the_request_and_the_report_of_a_dispute_are_frozen() {
+    assert_eq!(line(AdminRequest::KeepReplica), r"\xffQSD\x01\xfe\xfd\xff\xe9\x0bKeepReplica");
+    let health = Health {
+        problem: None,
+        is_leader: true,
+        term: 1,
+        applied: 2,
+        fault_tolerance: None,
+        dropped_fields: Vec::new(),
+        is_disputed: true,
+    };
+    assert!(line(health).ends_with(r"\xe9\x0bis_disputed\xe2\xee"));
+}
+
 // A new variant does not compile until it is listed here. Give it a line above.
 const _: fn(AdminRequest) = |request| match request {
     AdminRequest::Members
@@ -88,7 +104,8 @@ const _: fn(AdminRequest) = |request| match request {
     | AdminRequest::StartBackup
     | AdminRequest::BackupChunk { .. }
     | AdminRequest::ReserveStop { .. }
-    | AdminRequest::CommitVersion(_) => {}
+    | AdminRequest::CommitVersion(_)
+    | AdminRequest::KeepReplica => {}
 };
 
 /// The escaped bytes of a value. The types have no equality, so the decoded value is compared by its bytes.

@@ -6,8 +6,8 @@ use quorate_core::{BootId, NodeId, StoreId};
 use super::{decode_envelope, encode_envelope};
 use crate::types::entry::{EntryId, Membership};
 use crate::types::envelope::{
-    Comparison, Contents, Control, ControlMessage, Envelope, Header, Hello, LogState, Obstacle, Profile,
-    Pulse, Repair, StopCheck,
+    Comparison, Contents, Control, ControlMessage, Dispute, Envelope, Header, Hello, LogState, Obstacle,
+    Profile, Pulse, Repair, StopCheck,
 };
 use crate::types::identity::Instance;
 use crate::types::membership::{Configuration, Goal, MemberRecord, Replica, Report, Revision, Voters};
@@ -219,6 +219,18 @@ fn repairs_and_comparisons_are_frozen() {
 }
 
 #[test]
+fn disputes_are_frozen() {
+    assert_controls(&[
+        (Control::Dispute(Dispute::Open), "23 00 0000000000000000"),
+        (Control::Dispute(Dispute::BackUp(5)), "23 01 0500000000000000"),
+        (Control::Dispute(Dispute::BackedUp(5)), "23 02 0500000000000000"),
+        (Control::Dispute(Dispute::BackupFailed(5)), "23 03 0500000000000000"),
+        (Control::Dispute(Dispute::Rebuild(5)), "23 04 0500000000000000"),
+        (Control::Dispute(Dispute::Resolved), "23 05 0000000000000000"),
+    ]);
+}
+
+#[test]
 fn stop_checks_are_frozen() {
     let check = |step| Control::StopCheck(3, step);
     let ready = StopCheck::Ready {
@@ -278,6 +290,14 @@ const _: fn(Control) = |control| match control {
         | Comparison::Running(_)
         | Comparison::Agreed(..)
         | Comparison::Unmatched(_) => {}
+    },
+    Control::Dispute(dispute) => match dispute {
+        Dispute::Open
+        | Dispute::BackUp(_)
+        | Dispute::BackedUp(_)
+        | Dispute::BackupFailed(_)
+        | Dispute::Rebuild(_)
+        | Dispute::Resolved => {}
     },
     Control::StopCheck(_, step) => match step {
         StopCheck::Request { .. } | StopCheck::Ready { .. } | StopCheck::Heard(_) | StopCheck::Absent => {}

@@ -1,0 +1,301 @@
+//! Makes the leader's state that of all members, because an operator has chosen it.
+//!
+//! The leader repeats rounds of digests, and each round decides the next step:
+//!
+//! 1. Each replica that differs writes a backup, and goes on serving.
+//! 2. Once all of them have one, they enter quarantine together. The chosen state is then the only one from which a node can
+//!    be rebuilt. Quarantine survives a restart, so a crash or an election no longer changes the result.
+//! 3. The resolution ends with a round in which all reachable replicas have the leader's digest.
+//!
+//! A lost message is sent again after the next round.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use quorate_core::{NodeId, Time};
+
+use super::round::{Digest, Round};
+use crate::engine::admin::{CALLS_MAX, answer, answer_query};
+use crate::engine::state::State;
+use crate::engine::tasks::Task;
+use crate::engine::{Engine, Event};
+use crate::types::entry::Term;
+use crate::types::envelope::{Control, Dispute};
+use crate::types::error::AdminError;
+
+/// On a leader: the work for the calls of `keep_replica`.
+#[derive(Clone, Debug)]
+pub(super) struct Resolution {
+    calls: Vec<u64>,
+    term: Term,
+    /// Tells this resolution's backups from those of an earlier one.
+    number: u64,
+    began: Time,
+    deadline: Time,
+    next_round: Time,
+    backed_up: BTreeSet<NodeId>,
+    has_ordered_rebuild: bool,
+    /// When each replica first asked this leader for a snapshot.
+    quarantined: BTreeMap<NodeId, Time>,
+    result: Option<Result<(), AdminError>>,
+}
+
+/// On a follower: the backup that a leader last asked for.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct RequestedBackup {
+    number: u64,
+    /// `None` while it is being written.
+    has_succeeded: Option<bool>,
+}
+
+impl Resolution {
+    fn new(state: &mut State) -> Self {
+        Self {
+            calls: Vec::new(),
+            term: state.term(),
+            number: state.unique(),
+            began: state.now,
+            deadline: state.now,
+            next_round: state.now,
+            backed_up: BTreeSet::new(),
+            has_ordered_rebuild: false,
+            quarantined: BTreeMap::new(),
+            result: None,
+        }
+    }
+
+    pub(super) fn needs_round(&self, state: &State) -> bool {
+        self.result.is_none() && self.next_round <= state.now && knows_peers(state)
+    }
+
+    pub(super) fn is_finished(&self) -> bool {
+        self.result.is_some()
+    }
+
+    pub(super) fn round_ended(&mut self, state: &mut State, round: &Round) {
+        let took = round.took.unwrap_or_default();
+        self.next_round = state.now + took.saturating_mul(PAUSE_FACTOR).max(state.config.heartbeat_interval);
+        if round.began < self.began || self.is_finished() || !knows_peers(state) {
+            return;
+        }
+        let Some(own) = round.digest_of(state.node()) else { return };
+        let mut differing = Vec::new();
+        let mut has_all_digests = true;
+        let mut result = Ok(());
+        for node in reachable_peers(state) {
+            match self.compare(round, node, own) {
+                Finding::Same => {}
+                Finding::Unknown => has_all_digests = false,
+                Finding::Differs => differing.push(node),
+                Finding::DiffersAgain => result = Err(AdminError::DiffersAgain(node)),
+            }
+        }
+        if differing.iter().any(|node| !self.backed_up.contains(node)) {
+            for node in differing {
+                state.send_control(node, Control::Dispute(Dispute::BackUp(self.number)));
+            }
+            return;
+        }
+        // The operator's choice stands in for a majority, so the leader may send its snapshot.
+        state.dissent.clear();
+        state.is_unmatched = false;
+        for &node in &differing {
+            self.has_ordered_rebuild = true;
+            state.send_control(node, Control::Dispute(Dispute::Rebuild(round.index)));
+        }
+        // A failure waits for the other rebuilds too, which the new dispute would hold up.
+        if differing.is_empty() && has_all_digests {
+            self.result = Some(result);
+        }
+    }
+
+    fn compare(&self, round: &Round, node: NodeId, own: Digest) -> Finding {
+        let (own_tag, own_hash) = own;
+        let Some((tag, hash)) = round.digest_of(node) else { return Finding::Unknown };
+        match self.quarantined.get(&node) {
+            _ if hash == own_hash => Finding::Same,
+            None => Finding::Differs,
+            // The digest may be that of the old state.
+            Some(since) if round.began <= *since => Finding::Unknown,
+            Some(_) if tag == own_tag => Finding::DiffersAgain,
+            // Another version of the program may have another digest for the same state.
+            Some(_) => Finding::Same,
+        }
+    }
+
+    fn backup_failed(&mut self, node: NodeId) {
+        let error =
+            if self.has_ordered_rebuild { AdminError::Interrupted } else { AdminError::BackupFailed(node) };
+        self.result.get_or_insert(Err(error));
+    }
+
+    /// The answer to the calls, once there is one.
+    fn outcome(&self, state: &State) -> Option<Result<(), AdminError>> {
+        let is_leading = state.is_leader() && state.term() == self.term && !state.is_quarantined();
+        if self.is_finished() {
+            self.result.clone()
+        } else if !is_leading || self.deadline <= state.now {
+            Some(Err(AdminError::Interrupted))
+        } else if knows_peers(state) && reachable_peers(state).is_empty() {
+            // A sole voter has no replica to compare.
+            Some(Ok(()))
+        } else {
+            None
+        }
+    }
+}
+
+/// What a round shows about one replica.
+enum Finding {
+    Same,
+    Unknown,
+    Differs,
+    DiffersAgain,
+}
+
+impl Engine {
+    /// Starts a resolution, or joins the running one.
+    #[cold]
+    pub(in crate::engine) fn keep_replica(&mut self, id: u64) {
+        self.finish_resolution();
+        let state = &mut self.state;
+        let calls = self.verification.resolution.as_ref().map_or(0, |resolution| resolution.calls.len());
+        let refusal = if !super::compares_replicas(state) {
+            Some(AdminError::NotCompared)
+        } else if state.is_quarantined() {
+            Some(AdminError::Quarantined)
+        } else if !state.is_leader() || self.membership.transfer.is_active() {
+            Some(AdminError::CannotLead(state.node()))
+        } else if calls >= CALLS_MAX {
+            Some(AdminError::Overloaded)
+        } else {
+            None
+        };
+        if let Some(error) = refusal {
+            return answer(state, id, Err(error));
+        }
+        let resolution = self.verification.resolution.get_or_insert_with(|| Box::new(Resolution::new(state)));
+        resolution.calls.push(id);
+        resolution.deadline = state.now + state.config.change_timeout.max(TIMEOUT_MIN);
+        self.membership.transfer.is_held = true;
+    }
+
+    /// Answers the calls if the resolution has ended. A leader's heartbeats drive it, so it needs no timer.
+    #[inline]
+    pub(in crate::engine) fn finish_resolution(&mut self) {
+        let Some(resolution) = &self.verification.resolution else { return };
+        if let Some(result) = resolution.outcome(&self.state) {
+            self.answer_resolution(&result);
+        }
+    }
+
+    #[cold]
+    fn answer_resolution(&mut self, result: &Result<(), AdminError>) {
+        let Some(resolution) = self.verification.resolution.take() else { return };
+        self.membership.transfer.is_held = false;
+        if result.is_ok() {
+            self.state.dissent.clear();
+            self.verification.lacks_majority = false;
+            super::broadcast(&mut self.state, &Control::Dispute(Dispute::Resolved));
+            self.dispute_resolved(self.state.node());
+        }
+        for id in resolution.calls {
+            let members = self.membership.members(&self.state);
+            answer(&mut self.state, id, result.clone().map(|()| members));
+        }
+    }
+
+    fn dispute_resolved(&mut self, kept: NodeId) {
+        self.forget_dispute();
+        self.state.event(Event::ReplicaKept { node: kept });
+    }
+
+    /// On a leader: a quarantined peer waits for a snapshot.
+    pub(in crate::engine) fn peer_awaits_rebuild(&mut self, node: NodeId) {
+        if let Some(resolution) = &mut self.verification.resolution {
+            resolution.quarantined.entry(node).or_insert(self.state.now);
+        }
+    }
+
+    /// Handles a message of the current term.
+    #[cold]
+    pub(in crate::engine) fn dispute_received(&mut self, from: NodeId, message: Dispute) {
+        let from_leader = self.state.leader() == Some(from);
+        match message {
+            Dispute::BackedUp(number) => {
+                if let Some(resolution) = self.resolution_numbered(number) {
+                    resolution.backed_up.insert(from);
+                }
+            }
+            Dispute::BackupFailed(number) => {
+                if let Some(resolution) = self.resolution_numbered(number) {
+                    resolution.backup_failed(from);
+                }
+            }
+            _ if !from_leader => {}
+            Dispute::Open => self.dispute_reported(),
+            Dispute::Resolved => self.dispute_resolved(from),
+            Dispute::BackUp(number) => self.backup_requested(number),
+            // A rebuild forgets the digest, so a late copy of this message has no effect.
+            Dispute::Rebuild(index) if self.verification.gave_digest_at(index) => {
+                self.quarantine(format!("an operator has kept the state of node {from}"));
+                self.state.record_quarantine(true);
+            }
+            Dispute::Rebuild(_) => {}
+        }
+    }
+
+    fn resolution_numbered(&mut self, number: u64) -> Option<&mut Resolution> {
+        self.verification.resolution.as_deref_mut().filter(|resolution| resolution.number == number)
+    }
+
+    fn backup_requested(&mut self, number: u64) {
+        match self.verification.backup {
+            _ if self.state.is_quarantined() => {}
+            // One backup is written at a time.
+            Some(RequestedBackup { has_succeeded: None, .. }) => {}
+            Some(backup) if backup.number == number => self.report_backup(),
+            _ => {
+                self.verification.backup = Some(RequestedBackup { number, has_succeeded: None });
+                self.state.outbox.push(Task::BackUpState);
+            }
+        }
+    }
+
+    /// The driver has carried out [`Task::BackUpState`].
+    pub(in crate::engine) fn backup_ended(&mut self, has_succeeded: bool) {
+        if let Some(backup) = &mut self.verification.backup {
+            backup.has_succeeded = Some(has_succeeded);
+        }
+        self.report_backup();
+    }
+
+    fn report_backup(&mut self) {
+        let Some(backup) = self.verification.backup else { return };
+        let Some(leader) = self.state.leader().filter(|_| !self.state.is_leader()) else { return };
+        let message = match backup.has_succeeded {
+            Some(true) => Dispute::BackedUp(backup.number),
+            Some(false) => Dispute::BackupFailed(backup.number),
+            None => return,
+        };
+        self.state.send_control(leader, Control::Dispute(message));
+    }
+}
+
+/// Whether this node leads a quorum, and has had time to hear from each running peer.
+fn knows_peers(state: &State) -> bool {
+    state.leadership().is_some_and(|leadership| leadership.reaches_quorum(state))
+        && answer_query(state).is_some()
+}
+
+fn reachable_peers(state: &State) -> Vec<NodeId> {
+    let Some(leadership) = state.leadership() else { return Vec::new() };
+    let peers = leadership.peers().iter();
+    let reachable = peers.filter(|(node, peer)| peer.is_reachable(state) && state.is_member(**node));
+    reachable.map(|(node, _)| *node).collect()
+}
+
+/// Limits a resolution's digests to this fraction of the state machine's time.
+const PAUSE_FACTOR: u32 = 10;
+/// A membership change goes on after its timeout, which may therefore be short. A resolution would begin again with new backups.
+const TIMEOUT_MIN: Duration = Duration::from_secs(60);
