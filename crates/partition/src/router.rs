@@ -208,7 +208,8 @@ impl<S: MapSource> Router<S> {
     /// key ranges, call with a cursor, and continue from the [`end`](Partition::end) of the route that was served.
     ///
     /// After an error or [`Redirect::Unavailable`], calls for all partitions [avoid](Config::avoid_for) the node, unless a
-    /// replica names it as the leader. Dropping the future drops the attempt in flight, which counts as an error.
+    /// replica names it as the leader. A call that has no other replica first waits up to `backoff_max` for a new map.
+    /// Dropping the future drops the attempt in flight, which counts as an error.
     ///
     /// # Errors
     ///
@@ -222,6 +223,9 @@ impl<S: MapSource> Router<S> {
         let mut tried = Vec::new();
         if self.cache().take_outdated(key) {
             refresh = self.refresh().await.err();
+        } else if self.cache().has_only_failed_route(key) {
+            // Otherwise each partition of a removed node would have to fail once.
+            let _ = timeout(config.backoff_max, self.refresh()).await;
         }
         let (mut route, is_retrial) = self.cache().dispatch(key, None);
         // A node that was removed sends no redirect, so only the source can tell.
@@ -298,6 +302,7 @@ impl<S: MapSource> Router<S> {
         // After a takeover, the waiting callers get the result of the newer fetch.
         if cache.claims == claim.number {
             cache.fetches += 1;
+            cache.failed_since_fetch.clear();
             cache.last_fetch = result.clone();
         }
         result

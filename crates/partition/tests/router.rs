@@ -252,6 +252,32 @@ async fn a_node_that_was_removed_is_called_once() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_removed_node_that_was_the_only_replica_of_many_partitions_is_called_once() {
+    let (router, authority) = router(&map_on([[1]; 43]), 5);
+    for id in 1..=43 {
+        authority.map.lock().unwrap().set_replicas(p(id), [2]).unwrap();
+    }
+    let removed_calls = Arc::new(AtomicU32::new(0));
+    let request = |key: u8| {
+        let router = router.clone();
+        let removed_calls = removed_calls.clone();
+        async move {
+            let send = |route: Route| {
+                let is_removed = route.node == n(1);
+                removed_calls.fetch_add(is_removed.into(), SeqCst);
+                std::future::ready(if is_removed { Err("connection refused") } else { Ok(Ok(())) })
+            };
+            router.call(&[key], send).await.is_ok()
+        }
+    };
+    assert!(!request(0).await);
+    let served = JoinSet::from_iter((1..43).map(request)).join_all().await;
+    assert_eq!(served, [true; 42]);
+    assert_eq!(removed_calls.load(SeqCst), 1);
+    assert_eq!(authority.fetches.load(SeqCst), 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_source_that_hangs_does_not_keep_calls_from_a_node_that_has_recovered() {
     let (router, _) = router(&map_on([[1], [1]]), 60_000);
     router.call(&[0], async |_| Err::<Result<(), _>, _>("timed out")).await.unwrap_err();

@@ -19,6 +19,8 @@ pub(super) struct Cache {
     preferred: BTreeMap<PartitionId, NodeId>,
     /// The nodes whose latest request failed, and when they were last tried.
     suspects: BTreeMap<NodeId, Instant>,
+    /// The nodes that have failed a request since the latest fetch ended.
+    pub(super) failed_since_fetch: BTreeSet<NodeId>,
     avoid_for: Duration,
     /// Partitions whose replicas have all failed since the map changed. Nodes that are gone send no redirects.
     outdated: BTreeSet<PartitionId>,
@@ -43,6 +45,7 @@ impl Cache {
             hints: VecDeque::new(),
             preferred: BTreeMap::new(),
             suspects: BTreeMap::new(),
+            failed_since_fetch: BTreeSet::new(),
             avoid_for: config.avoid_for,
             outdated: BTreeSet::new(),
             skips_refresh: false,
@@ -81,6 +84,16 @@ impl Cache {
     pub(super) fn begin_retrial(&mut self) -> bool {
         self.skips_refresh = !self.skips_refresh;
         self.skips_refresh
+    }
+
+    /// Whether the key's only route is a node that calls still avoid, and that may have left the map since the latest fetch.
+    pub(super) fn has_only_failed_route(&self, key: &[u8]) -> bool {
+        if self.failed_since_fetch.is_empty() {
+            return false;
+        }
+        let node = self.route(key, None).node;
+        self.failed_since_fetch.contains(&node)
+            && self.suspects.get(&node).is_some_and(|since| since.elapsed() < self.avoid_for)
     }
 
     pub(super) fn take_outdated(&mut self, key: &[u8]) -> bool {
@@ -134,6 +147,7 @@ impl Cache {
 
     pub(super) fn trust(&mut self, node: NodeId) {
         self.suspects.remove(&node);
+        self.failed_since_fetch.remove(&node);
     }
 
     pub(super) fn fail(&mut self, route: &Route) {
@@ -145,6 +159,7 @@ impl Cache {
 
     fn suspect(&mut self, route: &Route) {
         self.suspects.insert(route.node, Instant::now());
+        self.failed_since_fetch.insert(route.node);
         self.skip(route);
     }
 
