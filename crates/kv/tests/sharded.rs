@@ -20,6 +20,7 @@ async fn entries_keep_their_revisions_through_splits_and_merges_and_transactions
     let (network, mut config) = (MemoryNetwork::new(1.into()), Config::new(1, Seed::new("memory:1", 1)));
     (config.replicas, config.simulation_seed, config.raft.snapshot_after_bytes) = (1, Some(1), 2000);
     (config.hot_spots.split_bytes, config.hot_spots.merge_bytes) = (4000, 1000);
+    config.hot_spots.merge_after = Some(Duration::from_secs(10));
     let log = Log::with_disk(SimulatedDisk::new(1), quorate_wal::Config::default()).unwrap();
     let server = Server::start(config.clone(), log.group(0), Arc::new(network.join(1.into()))).await.unwrap();
     let kv = ShardedKv::connect(Arc::new(network.join(9.into())), "memory:1").unwrap();

@@ -50,10 +50,17 @@ pub struct Config {
     /// The shortest period over which load is measured, above zero. Default: 1 s.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub window: Duration,
-    /// How long a partition must stay hot or cold. Longer ignores more bursts. Those that are six times this apart count
+    /// How long a partition must stay hot before it splits. Longer ignores more bursts. Those that are six times this apart count
     /// separately. Default: 10 s.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub sustain: Duration,
+    /// How long a partition must stay small and idle before it is cold. Keep it far above `sustain`, so that a pause in the
+    /// load does not undo a split. The default, `None`, is 30 times `sustain`: 5 minutes.
+    #[cfg_attr(
+        feature = "serde",
+        serde(with = "quorate_core::config::duration::option", skip_serializing_if = "Option::is_none")
+    )]
+    pub merge_after: Option<Duration>,
     /// How long the detector is silent about a partition after it advised a split or found none. Default: 60 s.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub cooldown: Duration,
@@ -99,6 +106,7 @@ impl Default for Config {
             merge_load: 250,
             window: Duration::from_secs(1),
             sustain: Duration::from_secs(10),
+            merge_after: None,
             cooldown: Duration::from_secs(60),
             samples: 128,
             seed: 0,
@@ -192,12 +200,13 @@ impl Detector {
         if now < watch.silent_until {
             return None;
         }
-        let sustained = |time: Duration| !time.is_zero() && time >= config.sustain;
+        let has_lasted = |time: Duration, required: Duration| !time.is_zero() && time >= required;
         let by_size = (bytes > config.split_bytes).then(|| halve(partition, sizes, 1.0, Advice::SplitBySize));
         let by_load = || watch.advise(partition);
-        let is_hot = sustained(watch.hot_for) && watch.load > config.split_load;
+        let is_hot = has_lasted(watch.hot_for, config.sustain) && watch.load > config.split_load;
         let Some(advice) = by_size.flatten().or_else(|| is_hot.then(by_load)?) else {
-            return sustained(watch.cold_for).then_some(Advice::Cold);
+            let merge_after = config.merge_after.unwrap_or(config.sustain.saturating_mul(MERGE_AFTER_FACTOR));
+            return has_lasted(watch.cold_for, merge_after).then_some(Advice::Cold);
         };
         watch.silent_until = now.saturating_add(config.cooldown);
         Some(advice)
@@ -298,3 +307,5 @@ fn halve<K: AsRef<[u8]>>(
 const QUARTER_MIN: usize = 4;
 /// The longest lull between bursts that belong together, as a multiple of `sustain`.
 const LULL_MAX: f64 = 6.0;
+/// The default `merge_after`, as a multiple of `sustain`.
+const MERGE_AFTER_FACTOR: u32 = 30;

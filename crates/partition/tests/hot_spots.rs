@@ -13,7 +13,7 @@ struct Node {
 }
 
 impl Node {
-    /// Hot is above 200 requests a second and cold at most 20, each for 10 s. The cooldown is 60 s.
+    /// Hot is above 200 requests a second and cold at most 20, for 10 s and 300 s. The cooldown is 60 s.
     fn new() -> Self {
         let mut config = Config::default();
         (config.split_load, config.merge_load, config.split_bytes, config.merge_bytes) = (200, 20, 1000, 100);
@@ -66,8 +66,21 @@ fn bursts_and_lulls_give_no_advice() {
         assert_eq!(node.serve(&whole(), 9, 250, |request| request), []);
         assert_eq!(node.serve(&whole(), 9, 0, |request| request), []);
     }
-    assert_eq!(node.serve(&whole(), 1, 0, |request| request), [(91, Advice::Cold)]);
-    assert_eq!(node.detector.evaluate(Duration::from_secs(91), &whole(), 101, NO_SIZES), None);
+    assert_eq!(node.serve(&whole(), 291, 0, |request| request), [(381, Advice::Cold)]);
+    assert_eq!(node.detector.evaluate(Duration::from_secs(381), &whole(), 101, NO_SIZES), None);
+}
+
+#[test]
+fn a_pause_of_a_minute_is_cold_only_if_merge_after_says_so() {
+    for (merge_after, expected) in [(None, None), (Some(Duration::from_secs(60)), Some(Advice::Cold))] {
+        let mut config = Config::default();
+        config.merge_after = merge_after;
+        let mut detector = Detector::new(config).unwrap();
+        for second in 0..60 {
+            assert_eq!(detector.evaluate(Duration::from_secs(second), &whole(), 0, NO_SIZES), None);
+        }
+        assert_eq!(detector.evaluate(Duration::from_secs(60), &whole(), 0, NO_SIZES), expected);
+    }
 }
 
 #[test]

@@ -167,6 +167,7 @@ pub(crate) fn config(node: u64, size: usize) -> Config {
     let hot_spots = &mut config.hot_spots;
     (hot_spots.split_bytes, hot_spots.merge_bytes) = (600, 150);
     (hot_spots.window, hot_spots.sustain, hot_spots.cooldown) = (ms(50), ms(50), ms(50));
+    hot_spots.merge_after = Some(ms(50));
     (config.interval, config.call_timeout, config.down_after, config.dead_after) =
         (ms(150), ms(640), ms(600), ms(3000));
     (config.executor.backoff_max, config.executor.catalog_timeout) = (ms(300), ms(700));

@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 struct Sizes(BTreeMap<Vec<u8>, (u64, u64)>);
 
 macro_rules! release {
-    ($release:ident, $start:ident) => {
+    ($release:ident, $start:ident $(, $merge_after:ident)?) => {
         impl $release::Shard for Sizes {
             type Command = u64;
             type Response = u64;
@@ -52,6 +52,8 @@ macro_rules! release {
             let limits = &mut config.hot_spots;
             (limits.split_bytes, limits.merge_bytes) = (600, 150);
             (limits.sustain, limits.cooldown) = (Duration::from_secs(1), Duration::from_secs(1));
+            // The releases lack this setting, and merge after `sustain`.
+            $(limits.$merge_after = Some(limits.sustain);)?
             let (transport, mut faults) =
                 (Faulty::new(Arc::new(cluster.network.join(id.into())), id), Faults::default());
             faults.delay = Duration::from_millis(5);
@@ -62,7 +64,7 @@ macro_rules! release {
     };
 }
 
-release!(sharded, start_current);
+release!(sharded, start_current, merge_after);
 release!(released, start_released);
 
 /// The next version of the program. Its migration adds 100 to each count.

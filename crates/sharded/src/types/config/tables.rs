@@ -6,12 +6,12 @@ use quorate_core::config::duration;
 use serde::{Deserialize, Deserializer};
 
 macro_rules! table {
-    ($name:ident, $defaults:path, { $($field:ident: $type:ty),* }, durations { $($duration:ident),* }) => {
+    ($name:ident, $defaults:path, { $($(#[$attribute:meta])* $field:ident: $type:ty),* }, durations { $($duration:ident),* }) => {
         pub(super) fn $name<'de, D: Deserializer<'de>>(input: D) -> Result<quorate_partition::$name::Config, D::Error> {
             #[derive(Deserialize)]
             #[serde(default, deny_unknown_fields, rename = "Config")]
             struct Table {
-                $($field: $type,)*
+                $($(#[$attribute])* $field: $type,)*
                 $(#[serde(with = "duration")] $duration: Duration,)*
             }
 
@@ -33,7 +33,10 @@ macro_rules! table {
 table!(
     hot_spots,
     super::thresholds,
-    { split_bytes: u64, merge_bytes: u64, split_load: u64, merge_load: u64, samples: usize, seed: u64 },
+    {
+        split_bytes: u64, merge_bytes: u64, split_load: u64, merge_load: u64, samples: usize, seed: u64,
+        #[serde(with = "duration::option")] merge_after: Option<Duration>
+    },
     durations { window, sustain, cooldown }
 );
 
