@@ -44,3 +44,17 @@ async fn a_reserved_server_gets_its_new_replicas_afterwards() {
     cluster.split(2).await;
     assert!(began.elapsed() >= ms(5000));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_drains_itself_through_its_own_client() {
+    for node in [1, 4] {
+        let cluster = ShardedCluster::new(4, |_| {}).await;
+        cluster.split(3).await;
+        let own = cluster.servers[&node].client();
+        for _ in 0..2 {
+            own.drain(node).await.unwrap();
+        }
+        let status = cluster.client.status().await.unwrap();
+        assert_eq!(status.node(node).unwrap().state, quorate_sharded::NodeState::Removed);
+    }
+}

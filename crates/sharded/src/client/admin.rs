@@ -83,12 +83,14 @@ impl<S: Shard> Client<S> {
 impl Shared {
     fn drain(&self, node: NodeId) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
+            // A node's own client must know the other nodes, because its node leaves the metadata group before the drain ends.
+            self.metadata().await?;
             let answer: Result<(), Rejection> =
                 self.ask(&Request::Drain(node.get())).await.map_err(in_doubt)?;
             answer.map_err(|rejection| Error::Rejected(rejection.to_string()))?;
             let mut unblocked_at = Instant::now();
             loop {
-                let metadata: Metadata = self.ask(&Request::Metadata).await.map_err(in_doubt)?;
+                let metadata = self.metadata().await.map_err(in_doubt)?;
                 let status = Status::of(&metadata);
                 if status.node(node).is_none_or(|node| node.state == NodeState::Removed) {
                     return Ok(());
