@@ -27,6 +27,23 @@ async fn back_up(cluster: &ShardedCluster) -> (TempDir, PathBuf) {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_servers_own_client_restores_right_after_the_start() {
+    let old = ShardedCluster::new(3, administered).await;
+    old.split(2).await;
+    let (_directory, path) = back_up(&old).await;
+    let expected = scan(&old.client).await;
+    let single: fn(&mut Config) = |config| (config.await_restore, config.replicas) = (true, 1);
+    let triple: fn(&mut Config) = |config| config.await_restore = true;
+    for (size, adjust, node) in [(1, single, 1), (3, triple, 1), (3, triple, 3)] {
+        let mut new = ShardedCluster::stopped(size, adjust);
+        new.start_all().await;
+        new.servers[&node].client().restore_from(&path).await.unwrap();
+        assert_eq!(scan(&new.client).await, expected);
+        assert!(matches!(new.client.drain(1).await, Err(Error::Rejected(it)) if it.contains("remote_admin")));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn five_nodes_are_restored_onto_three_and_a_repeat_overwrites_nothing() {
     let old = ShardedCluster::new(5, administered).await;
     old.split(9).await;

@@ -79,7 +79,10 @@ impl Shared {
     ) -> Result<Bytes, BoxError> {
         let view = self.view();
         let is_node = from.is_some_and(|from| view.nodes.contains_key(&from.get()));
-        let may_administer = self.config.remote_admin || is_node;
+        let is_administrative =
+            matches!(request, Request::Drain(_) | Request::Backup { .. } | Request::Admin(_));
+        let may_administer =
+            self.config.remote_admin || is_node || (is_administrative && self.is_starting_node(from).await);
         if matches!(request, Request::Report) && from.is_some() {
             *lock(&self.coordinator) = from;
         }
@@ -118,6 +121,13 @@ impl Shared {
             }
             Request::Act(..) => return Err("only the cluster's nodes may change a range".into()),
         }?)
+    }
+
+    /// Whether the caller is this node or a member of the metadata group. The view lacks such a node until it has registered.
+    async fn is_starting_node(&self, from: Option<NodeId>) -> bool {
+        let Some(from) = from else { return false };
+        from.get() == self.id
+            || self.metadata.local_members().await.is_ok_and(|members| members.get(from).is_some())
     }
 
     /// Finds the replica for a call. Whether it serves the key is decided later, in the order of its log.
