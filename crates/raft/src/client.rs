@@ -48,7 +48,7 @@ use crate::node::Node;
 use crate::node::feed::Source;
 use crate::types::entry::Index;
 use crate::types::read_token::ReadToken;
-use crate::types::state_machine::{Command, DiskStateMachine, OnDisk, StateMachine};
+use crate::types::state_machine::{Command, DiskStateMachine, OnDisk, QueryContext, StateMachine};
 use crate::types::typed;
 
 /// The queries that a state machine answers for clients. If it has none, use `()` for both types.
@@ -62,6 +62,13 @@ pub trait Queryable {
 
     /// Answers a query. It runs between applies, so keep it short. A panic fails only this query.
     fn query(&self, query: Self::Query) -> Self::Answer;
+
+    /// Answers a query that can depend on the [time](QueryContext::time), such as a check for expiry. A server calls this method,
+    /// whose default calls [`query`](Self::query).
+    fn query_with_context(&self, query: Self::Query, context: &QueryContext) -> Self::Answer {
+        let _ = context;
+        self.query(query)
+    }
 }
 
 impl<T: DiskStateMachine + Queryable> Queryable for OnDisk<T> {
@@ -70,6 +77,10 @@ impl<T: DiskStateMachine + Queryable> Queryable for OnDisk<T> {
 
     fn query(&self, query: T::Query) -> T::Answer {
         T::query(self, query)
+    }
+
+    fn query_with_context(&self, query: T::Query, context: &QueryContext) -> T::Answer {
+        T::query_with_context(self, query, context)
     }
 }
 

@@ -8,6 +8,7 @@ pub(crate) mod feed;
 mod handle;
 pub mod links;
 mod proposals;
+mod read_clock;
 mod reads;
 pub mod recovery;
 mod sessions;

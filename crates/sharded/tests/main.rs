@@ -6,6 +6,7 @@ mod backups;
 mod clients;
 mod cluster;
 mod damage;
+mod idle;
 mod lagging;
 mod migrations;
 mod mistakes;

@@ -17,6 +17,7 @@ use tokio::sync::watch;
 use super::driver::seed::Seeding;
 use super::driver::{Findings, Gauge, Quota, RaftHost};
 use super::feed::buffer::Buffer;
+use super::read_clock::ReadClock;
 use super::sessions::Sessions;
 use super::stop::{Stop, StopReason};
 use crate::engine::status::Availability;
@@ -44,6 +45,7 @@ pub(crate) struct AnyNode {
     pub(super) sessions: Sessions,
     pub(super) quota: Arc<Quota>,
     pub(super) reads: Gauge,
+    pub(super) read_clock: ReadClock,
     pub(super) findings: Arc<Findings>,
     #[cfg_attr(not(feature = "typed"), allow(dead_code))]
     pub(super) feed: Arc<Buffer>,

@@ -12,7 +12,7 @@ use crate::engine::ReadLevel;
 use crate::node::driver::{ReadJob, Request};
 use crate::types::error::ReadError;
 use crate::types::read_token::ReadToken;
-use crate::types::state_machine::StateMachine;
+use crate::types::state_machine::{QueryContext, StateMachine};
 
 impl<S: StateMachine> Node<S> {
     /// Runs a linearizable read: the closure sees each command acknowledged on any node before this call.
@@ -34,6 +34,36 @@ impl<S: StateMachine> Node<S> {
         read: impl FnOnce(&S) -> R + Send + 'static,
     ) -> Result<R, ReadError> {
         self.any.read(Some(ReadLevel::Linearizable), erased(read)).await
+    }
+
+    /// Runs a linearizable read that can depend on the [time](QueryContext::time), such as a check for expiry.
+    ///
+    /// ```
+    /// use std::time::SystemTime;
+    ///
+    /// use quorate_raft::{Node, ReadError, StateMachine};
+    ///
+    /// async fn has_passed(node: &Node<impl StateMachine>, expiry: SystemTime) -> Result<bool, ReadError> {
+    ///     node.read_with_context(move |_state, context| context.time() >= expiry).await
+    /// }
+    /// ```
+    ///
+    /// If the closure asks for the time and that is out of date, the node commits an entry with the leader's time and runs a clone
+    /// of the closure. Otherwise the call costs the same as [`read`](Node::read).
+    ///
+    /// # Cancel safety
+    ///
+    /// As for [`read`](Node::read).
+    ///
+    /// # Errors
+    ///
+    /// As for [`read`](Node::read).
+    pub async fn read_with_context<R: Send + 'static>(
+        &self,
+        read: impl FnOnce(&S, &QueryContext) -> R + Clone + Send + 'static,
+    ) -> Result<R, ReadError> {
+        let read = move |state: &dyn Any, context: &QueryContext| read(downcast(state), context);
+        self.any.read_with_context(Some(ReadLevel::Linearizable), read).await
     }
 
     /// Runs a lease read: linearizable while each clock keeps to its
@@ -141,11 +171,42 @@ impl AnyNode {
         level: Option<ReadLevel>,
         read: F,
     ) -> impl Future<Output = Result<R, ReadError>> + use<R, F> {
+        self.read_once(level, move |state: &dyn Any, _: &QueryContext| read(state))
+    }
+
+    /// Like [`Self::read`]. A read that asks the leader runs again if it has used a time that is out of date.
+    pub(crate) async fn read_with_context<R: Send + 'static>(
+        &self,
+        level: Option<ReadLevel>,
+        read: impl FnOnce(&dyn Any, &QueryContext) -> R + Clone + Send + 'static,
+    ) -> Result<R, ReadError> {
+        let asks_leader = matches!(level, Some(ReadLevel::Linearizable | ReadLevel::Lease));
+        if !asks_leader || self.read_clock.is_current() {
+            return self.read_once(level, read).await;
+        }
+        let first = read.clone();
+        let unless_timed = move |state: &dyn Any, context: &QueryContext| {
+            let seen = first(state, context);
+            (!context.is_time_used()).then_some(seen)
+        };
+        if let Some(seen) = self.read_once(level, unless_timed).await? {
+            return Ok(seen);
+        }
+        // Boxed, to keep the future of the other reads small.
+        Box::pin(self.advance_clock()).await?;
+        self.read_once(level, read).await
+    }
+
+    fn read_once<R: Send + 'static, F: FnOnce(&dyn Any, &QueryContext) -> R + Send + 'static>(
+        &self,
+        level: Option<ReadLevel>,
+        read: F,
+    ) -> impl Future<Output = Result<R, ReadError>> + use<R, F> {
         let answer = self.reads.acquire().ok_or(ReadError::Overloaded).and_then(|permit| {
             let (sender, answer) = oneshot::channel();
             let job: ReadJob = Box::new(move |state| {
                 let seen = match state {
-                    Ok(state) => Ok(catch_unwind(AssertUnwindSafe(|| read(state)))),
+                    Ok((state, context)) => Ok(catch_unwind(AssertUnwindSafe(|| read(state, &context)))),
                     Err(error) => {
                         discard(Box::new(read));
                         Err(error)

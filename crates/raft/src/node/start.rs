@@ -14,6 +14,7 @@ use super::AnyNode;
 use super::driver::seed::{self, Seeding};
 use super::driver::{self, Gauge, Opened, Running};
 use super::links::{Links, TransportGroups, addresses};
+use super::read_clock::ReadClock;
 use super::sessions::Sessions;
 use super::stop::{self, StopReason};
 use crate::engine::status::Availability;
@@ -113,6 +114,7 @@ async fn run(
         },
         quota,
         reads: Gauge::new(config.reads_max),
+        read_clock: ReadClock::new(config.heartbeat_interval),
         findings,
         feed,
         endpoint: AssertUnwindSafe(endpoint),

@@ -7,6 +7,7 @@ mod deadlines;
 pub(crate) mod interceptor;
 pub(crate) mod ledger;
 mod on_disk;
+mod query_context;
 #[cfg(feature = "typed")]
 mod simple;
 mod writer;
@@ -24,6 +25,7 @@ pub use self::codec::ResponseCodec;
 pub use self::context::ApplyContext;
 pub(crate) use self::context::{APPLYING, nanos, unix_nanos};
 pub use self::on_disk::{DiskStateMachine, OnDisk};
+pub use self::query_context::QueryContext;
 #[cfg(feature = "typed")]
 #[cfg_attr(docsrs, doc(cfg(feature = "typed")))]
 pub use self::simple::SerdeStateMachine;

@@ -3,6 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use quorate_raft::coordination::{Coordinator, LockTable};
+use quorate_raft::state_machine::QueryContext;
 use quorate_raft::{ApplyContext, Config, Event, ProposeError, SerdeStateMachine};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
@@ -18,6 +19,19 @@ impl SerdeStateMachine for Clock {
     type Response = (SystemTime, Duration);
     fn apply(&mut self, (): (), context: &ApplyContext) -> Self::Response {
         (context.time(), context.lease_clock())
+    }
+}
+
+impl quorate_raft::client::Queryable for Clock {
+    type Query = ();
+    type Answer = Option<SystemTime>;
+
+    fn query(&self, (): ()) -> Option<SystemTime> {
+        None
+    }
+
+    fn query_with_context(&self, (): (), context: &QueryContext) -> Option<SystemTime> {
+        Some(context.time())
     }
 }
 
@@ -55,6 +69,34 @@ async fn one_wrong_clock_neither_freezes_nor_delays_the_time() {
         pass(10).await;
         assert_eq!((year, time(&group, 1).await), (50, (50, before + 10)));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_read_in_an_idle_cluster_sees_the_leaders_time_which_does_not_go_back() {
+    let mut group = Group::new(|config| start_at(config, 50), |_| Clock).await;
+    let stamped = group[1].propose(()).await.unwrap().0;
+    pass(600).await;
+    let last = group[1].status().last;
+    group[2].read_with_context(|_, _| ()).await.unwrap();
+    assert_eq!(group[1].status().last, last);
+
+    let seen = group[2].read_with_context(|_, context| context.time()).await.unwrap();
+    assert_eq!(seen.duration_since(stamped).unwrap().as_secs(), 600);
+    assert_eq!(group[2].read_with_context(|_, context| context.time()).await, Ok(seen));
+    assert_eq!(group[2].status().last.index, last.index + 1);
+
+    pass(60).await;
+    let queried = quorate_raft::client::Client::local(&group[3]).query(()).await.unwrap().unwrap();
+    assert_eq!(queried.duration_since(seen).unwrap().as_secs(), 60);
+
+    // The next leader's clock is a year behind.
+    group.stop(3).await;
+    let behind = group.launch(3, Clock, |config| start_at(config, 49)).await.unwrap();
+    behind.read(|_| ()).await.unwrap();
+    pass(1).await;
+    behind.transfer_leadership(3).await.unwrap();
+    assert!(behind.read_with_context(|_, context| context.time()).await.unwrap() >= queried);
+    assert!(behind.propose(()).await.unwrap().0 >= queried);
 }
 
 #[tokio::test(start_paused = true)]

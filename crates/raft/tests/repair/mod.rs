@@ -67,7 +67,8 @@ impl Hosts {
         let (ids, addresses): (Vec<_>, Vec<_>) = listed.map(|id| (id, format!("memory:{id}"))).unzip();
         let mut config = match self.has_seed {
             true if self.has_autopilot => {
-                let autopilot = Autopilot::default().with_stable_after(3 * SECOND).with_remove_after(10 * SECOND);
+                let autopilot =
+                    Autopilot::default().with_stable_after(3 * SECOND).with_remove_after(10 * SECOND);
                 Config::new(boot.node).seed(Seed::new(addresses.join(" "), 3).with_autopilot(autopilot))
             }
             true => Config::new(boot.node).seed(Seed::new(addresses.join(" "), 3)),

@@ -9,14 +9,15 @@ use quorate_core::Outcome;
 use quorate_core::schema::Dropped;
 use quorate_partition::{BoxError, Redirect};
 use quorate_raft::ProposeError;
+use quorate_raft::state_machine::QueryContext;
 use quorate_transport::SelfDescribing;
 
 use super::Shared;
 use super::range_node::TypedNode;
 use crate::Shard;
 use crate::protocol::{Served, Target};
-use crate::state::machine::Entry;
-use crate::state::range::{Applied, Command, Ticket};
+use crate::state::machine::{Entry, Machine};
+use crate::state::range::{Applied, Command, Range, Ticket};
 use crate::types::codec::{cause, decode, encode};
 use crate::types::shard::catch_panic;
 
@@ -59,15 +60,17 @@ async fn apply<S: Shard>(server: &Shared, node: &TypedNode<S>, call: Call) -> Re
 }
 
 async fn query<S: Shard>(server: &Shared, node: &TypedNode<S>, call: Call) -> Served {
-    let query: S::Query = match decode(&call.body) {
-        Ok(query) => query,
-        Err(cause) => return misfit("query", &cause),
-    };
     let key = call.key.clone();
-    match node.read(move |range| catch_panic("query", || range.query(&key, query))).await {
+    let body = call.body;
+    // It decodes the query itself, because one that uses the time may run twice.
+    let read = move |range: &Machine<Range<S>>, now: &QueryContext| {
+        let query: S::Query = decode(&body).map_err(|cause| misfit("query", &cause))?;
+        catch_panic("query", || range.query(&key, query, now)).map_err(Served::Rejected)
+    };
+    match node.read_with_context(read).await {
         Ok(Ok(Some(answer))) => Served::Done { clock: 0, result: encode(&answer) },
         Ok(Ok(None)) => server.elsewhere(&call.key),
-        Ok(Err(panic)) => Served::Rejected(panic),
+        Ok(Err(rejected)) => rejected,
         Err(error) => unavailable(&error),
     }
 }

@@ -209,11 +209,12 @@ mod tests {
         for handover in [Handover::Import(page), adopt] {
             target.apply(Command::Handover(2, handover), &ApplyContext::default());
         }
+        let now = quorate_raft::state_machine::QueryContext::new(std::time::SystemTime::UNIX_EPOCH);
         assert_eq!(
-            [source.query(b"a", ()), target.query(b"x", ())],
+            [source.query(b"a", (), &now), target.query(b"x", (), &now)],
             [Some(vec!["a".into()]), Some(vec!["x".into()])]
         );
-        assert!(source.query(b"x", ()).is_none() && target.imported_entries.is_empty());
+        assert!(source.query(b"x", (), &now).is_none() && target.imported_entries.is_empty());
     }
 
     proptest! {

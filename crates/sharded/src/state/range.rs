@@ -11,6 +11,7 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use quorate_core::Fingerprint;
 use quorate_core::schema::Dropped;
+use quorate_raft::state_machine::QueryContext;
 use quorate_raft::{ApplyContext, SerdeStateMachine};
 use quorate_transport::SelfDescribing;
 use serde::{Deserialize, Serialize};
@@ -180,10 +181,10 @@ impl<S: Shard> SerdeStateMachine for Range<S> {
 
 impl<S: Shard> Range<S> {
     /// `None` if the range does not serve the key.
-    pub(crate) fn query(&self, key: &[u8], query: S::Query) -> Option<S::Answer> {
+    pub(crate) fn query(&self, key: &[u8], query: S::Query, now: &QueryContext) -> Option<S::Answer> {
         let time = SystemTime::UNIX_EPOCH + self.contents.time;
         let context = Context::of(self.keys_around(key)?, time, self.application_version);
-        Some(self.contents.state.query(key, query, &context))
+        Some(self.contents.state.query(key, query, &context.for_query(now)))
     }
 
     /// Its keys, if it serves this one.

@@ -2,6 +2,7 @@ use std::ops::RangeInclusive;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::SystemTime;
 
+use quorate_raft::state_machine::QueryContext;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -87,13 +88,15 @@ pub struct Context<'a> {
     start: &'a [u8],
     end: Option<&'a [u8]>,
     pub(crate) time: SystemTime,
+    /// Only a query has one.
+    query: Option<&'a QueryContext>,
     pub(crate) application_version: u32,
 }
 
 impl<'a> Context<'a> {
     /// Creates a context, to test a [`Shard`] without a cluster.
     pub fn new(start: &'a [u8], end: Option<&'a [u8]>, time: SystemTime) -> Self {
-        Self { start, end, time, application_version: 0 }
+        Self { start, end, time, query: None, application_version: 0 }
     }
 
     /// Sets the application version, for a test.
@@ -103,7 +106,11 @@ impl<'a> Context<'a> {
     }
 
     pub(crate) fn of(keys: &'a Span, time: SystemTime, application_version: u32) -> Self {
-        Self { start: &keys.start, end: keys.end.as_deref(), time, application_version }
+        Self { start: &keys.start, end: keys.end.as_deref(), time, query: None, application_version }
+    }
+
+    pub(crate) fn for_query(self, query: &'a QueryContext) -> Self {
+        Self { query: Some(query), ..self }
     }
 
     /// Whether the range serves the key.
@@ -121,10 +128,13 @@ impl<'a> Context<'a> {
         self.end
     }
 
-    /// The leader's wall clock at this command, or for a query at the range's latest one. For one key it does not go back,
-    /// also across splits and merges.
+    /// The leader's wall clock at this command or query. For one key it does not go back, also across splits and merges.
+    ///
+    /// A query's time is at most one `raft.heartbeat_interval` old. If it would be older, the range commits an empty entry and
+    /// runs the query again. A query that does not call this method writes nothing.
     pub fn time(&self) -> SystemTime {
-        self.time
+        // The keys may have come from a range whose clock is ahead of this group's.
+        self.query.map_or(self.time, |query| query.time().max(self.time))
     }
 
     /// The [`Shard::APPLICATION_VERSION`] that the range has committed. Let it decide between old and new behaviour.

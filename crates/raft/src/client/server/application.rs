@@ -12,7 +12,7 @@ use crate::engine::Slot;
 use crate::engine::command::decode;
 use crate::node::{self, AnyNode, Prepared};
 use crate::types::error::ProposeError;
-use crate::types::state_machine::CommandError;
+use crate::types::state_machine::{CommandError, QueryContext};
 use crate::types::typed;
 
 /// The codecs and the query method of one [`Service`].
@@ -20,7 +20,7 @@ pub(super) struct Application {
     /// Decodes a client's command, checks that the caller may propose it, and encodes it for the log.
     pub(super) prepare: fn(&AnyNode, Caller, &Bytes) -> Result<Prepared, Failure>,
     pub(super) encode_response: fn(Slot) -> Result<Bytes, CommandError>,
-    pub(super) query: fn(&dyn Any, &[u8]) -> Result<Bytes, Failure>,
+    pub(super) query: fn(&dyn Any, &[u8], &QueryContext) -> Result<Bytes, Failure>,
 }
 
 impl Application {
@@ -42,9 +42,9 @@ fn encode_response<S: Service>(slot: Slot) -> Result<Bytes, CommandError> {
     typed::encode(&node::response::<S>(slot))
 }
 
-fn query<S: Service>(state: &dyn Any, query: &[u8]) -> Result<Bytes, Failure> {
+fn query<S: Service>(state: &dyn Any, query: &[u8], context: &QueryContext) -> Result<Bytes, Failure> {
     let query = typed::decode(query).map_err(|error| invalid("query", &error))?;
-    let answer = node::downcast::<S>(state).query(query);
+    let answer = node::downcast::<S>(state).query_with_context(query, context);
     typed::encode(&answer).map_err(|error| invalid("answer", &error))
 }
 

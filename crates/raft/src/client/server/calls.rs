@@ -25,6 +25,7 @@ use crate::node::AnyNode;
 use crate::types::error::{ProposeError, ReadError};
 use crate::types::read_token::ReadToken;
 use crate::types::session_id::SessionId;
+use crate::types::state_machine::QueryContext;
 
 /// Answers the requests of remote clients and of clients in this process.
 pub(in crate::client) struct Responder {
@@ -110,8 +111,8 @@ impl Responder {
             }
             Request::Query { consistency, token, query } => {
                 let (answer, feed) = (application()?.query, Arc::clone(node.feed()));
-                let read = move |state: &dyn Any| {
-                    (catch_unwind(AssertUnwindSafe(|| answer(state, &query))), feed.applied())
+                let read = move |state: &dyn Any, context: &QueryContext| {
+                    (catch_unwind(AssertUnwindSafe(|| answer(state, &query, context))), feed.applied())
                 };
                 if !answers_without_leader(node, consistency) {
                     ready(node).await?;
@@ -122,7 +123,7 @@ impl Responder {
                     Consistency::Sequential => Some(ReadLevel::Sequential(token)),
                     Consistency::Local => None,
                 };
-                let (answer, applied) = node.read(level, read).await?;
+                let (answer, applied) = node.read_with_context(level, read).await?;
                 *position = Some(applied);
                 answer.map_err(|panic| {
                     Code::Refused.because(format!("the query panicked: {}", panic_text(&*panic)))

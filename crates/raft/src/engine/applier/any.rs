@@ -125,6 +125,12 @@ impl AnyApplier {
         self.machine.state()
     }
 
+    /// The time of the last stamp that was applied.
+    pub(crate) fn query_context(&self) -> crate::types::state_machine::QueryContext {
+        let applied = self.state.checkpoint.ledger.context(self.applied().index);
+        crate::types::state_machine::QueryContext::new(applied.time())
+    }
+
     /// `slots` has an item for each command, or is empty if no caller waits on this node.
     pub(crate) fn apply(
         &mut self,

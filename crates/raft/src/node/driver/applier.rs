@@ -138,7 +138,7 @@ impl Worker {
                     self.inbox.complete(Input::Applied(applied).into());
                 }
                 Some(Job::Read(read, _)) if !on_pool => {
-                    watchdog.run(|| read(Ok(applier.machine())));
+                    watchdog.run(|| read(Ok((applier.machine(), applier.query_context()))));
                     drop(reservation);
                 }
                 // Boxed, to keep the task of an idle group small.
@@ -246,7 +246,7 @@ impl Worker {
             Job::Read(read, _) => {
                 let reads = self.reads_behind(read);
                 let work = |applier: &mut AnyApplier| {
-                    reads.into_iter().for_each(|read| read(Ok(applier.machine())));
+                    reads.into_iter().for_each(|read| read(Ok((applier.machine(), applier.query_context()))));
                     applier.check_damage()
                 };
                 self.aside(applier, none, work).await?.0

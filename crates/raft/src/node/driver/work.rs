@@ -17,6 +17,7 @@ use crate::types::config::Config;
 use crate::types::error::{AdminError, ProposeError, ReadError};
 use crate::types::identity::Instance;
 use crate::types::membership::Members;
+use crate::types::state_machine::QueryContext;
 
 pub(crate) type Pending = oneshot::Receiver<Answer<Slot>>;
 
@@ -91,8 +92,8 @@ impl Quota {
     }
 }
 
-/// A pending read, called with the state machine or an error.
-pub(crate) type ReadJob = Box<dyn FnOnce(Result<&dyn Any, ReadError>) + Send>;
+/// A pending read, called with the state machine and its time, or with an error.
+pub(crate) type ReadJob = Box<dyn FnOnce(Result<(&dyn Any, QueryContext), ReadError>) + Send>;
 
 /// An application request to the engine's task.
 pub(crate) enum Request {
