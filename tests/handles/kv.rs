@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_kv::handle::{LeaseEvent, Stop};
+use quorate_kv::job::Job;
 use quorate_kv::raft::members::Change;
 use quorate_kv::raft::storage::Memory;
 use quorate_kv::{Config, Error, Handle, Kv, Member};
@@ -84,4 +85,14 @@ async fn a_stopped_leader_with_a_lease_is_idle() {
         () = sleep(TTL * 10) => drop(woken),
         _ = is_late => panic!("a task keeps the runtime busy"),
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn job_runner() {
+    let member = start(&MemoryNetwork::new(1.into())).await;
+    let job = Job::singleton("job", |_| std::future::pending());
+    let holder = job.clone().start(&member).unwrap();
+    sleep(TTL).await;
+    let waiter = job.start(&member).unwrap();
+    check(&waiter, async || drop(holder.shutdown().await)).await;
 }

@@ -12,6 +12,7 @@ mod damaged_files;
 mod disk;
 mod healing;
 mod history;
+mod jobs;
 mod leases;
 mod locks;
 mod model;

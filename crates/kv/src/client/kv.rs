@@ -45,6 +45,8 @@ pub struct Kv {
     is_batching: bool,
     gets: Arc<Batcher>,
     puts: Arc<Batcher>,
+    /// Each release of a dropped lock holds a receiver until it has ended.
+    pub(crate) releases: tokio::sync::watch::Sender<()>,
     /// A member's handles keep all of it running.
     _services: Option<Arc<Services>>,
 }
@@ -68,6 +70,7 @@ impl Kv {
             is_batching: false,
             gets,
             puts,
+            releases: tokio::sync::watch::Sender::new(()),
             _services: services,
         }
     }

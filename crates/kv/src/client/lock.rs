@@ -3,6 +3,8 @@
 //! Each holder or waiter puts a key on a lease of its own: the name, a zero byte, and the lease's ID in hexadecimal. The key
 //! with the lowest `create_revision` holds the lock, and each waiter watches only the key before its own.
 //!
+//! To keep a task running in one process, or to run it at intervals, use a [job](crate::job).
+//!
 //! ```
 //! use std::time::Duration;
 //! use quorate_kv::{Error, Kv, Op, Txn};
@@ -80,6 +82,13 @@ impl Kv {
     pub fn observe(&self, name: impl AsRef<[u8]>) -> Observer {
         Observer { queue: Queue::new(self, name), watch: None, reported: None }
     }
+
+    /// Waits, for up to 2 s, until the locks that were dropped through this handle and its clones are released.
+    ///
+    /// Call it before you stop a [`Member`](crate::Member) or exit. Otherwise such a lock may stay taken for its time to live.
+    pub async fn locks_released(&self) {
+        let _ = timeout(REVOCATION_MAX, self.releases.closed()).await;
+    }
 }
 
 /// A held lock, or the leadership of an election. Dropping it tries for 2 s to release it, in the background.
@@ -143,6 +152,13 @@ impl Lock {
     #[doc(alias("unlock", "resign"))]
     pub async fn release(self) -> Result<(), Error> {
         self.claim.revoke().await
+    }
+
+    /// Like [`release`](Self::release), but it waits for a majority.
+    pub(crate) async fn release_through_outages(mut self) {
+        // After a final error, the lease expires.
+        let _ = through_outages(|| self.claim.kv.revoke(self.claim.lease)).await;
+        self.claim.is_revoked = true;
     }
 
     async fn guarded(&self, txn: Txn) -> Result<(), Error> {
@@ -282,7 +298,9 @@ impl Queue {
 }
 
 /// A claim must not be given up in an outage: it would outlast that, and block its own successor.
-async fn through_outages<T, F: Future<Output = Result<T, Error>>>(call: impl Fn() -> F) -> Result<T, Error> {
+pub(crate) async fn through_outages<T, F: Future<Output = Result<T, Error>>>(
+    call: impl Fn() -> F,
+) -> Result<T, Error> {
     loop {
         match call().await {
             Err(error) if error.is_transient() => {}
@@ -312,7 +330,11 @@ impl Drop for Claim {
     fn drop(&mut self) {
         if let (false, Ok(runtime)) = (self.is_revoked, tokio::runtime::Handle::try_current()) {
             let (kv, lease) = (self.kv.clone(), self.lease);
-            runtime.spawn(async move { timeout(REVOCATION_MAX, kv.revoke(lease)).await });
+            let pending = kv.releases.subscribe();
+            runtime.spawn(async move {
+                let _ = timeout(REVOCATION_MAX, kv.revoke(lease)).await;
+                drop(pending);
+            });
         }
     }
 }
