@@ -1,7 +1,9 @@
 //! The tests of `Cluster`, linked as one binary. A new test file needs a `mod` line here.
 
 mod agreement;
+mod backups;
 mod config;
+mod embedding;
 mod fixture;
 mod procedures;
 mod routes;

@@ -1,6 +1,8 @@
 //! The HTTP routes.
 
-use quorate::cluster::{Cluster, Handle};
+use std::time::Duration;
+
+use quorate::cluster::{Backups, Cluster, Handle};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -26,7 +28,9 @@ async fn the_routes_follow_the_services_beside_idle_connections() {
         idle.push(TcpStream::connect(address).await.unwrap());
     }
     assert_eq!((ask(&cluster, "GET /live").await.0, ask(&cluster, "GET /ready").await.0), (200, 503));
-    cluster.kv("kv").await.unwrap();
+    let kv = cluster.kv("kv").await.unwrap();
+    let backups = Backups::new(directory.path().join("backups"), Duration::from_secs(3600));
+    cluster.schedule_backups(&kv, backups).unwrap();
     soon(cluster.ready()).await.unwrap();
     for (request, status) in
         [("GET /ready?probe", 200), ("HEAD /live", 200), ("POST /ready", 405), ("GET /", 404)]
@@ -44,6 +48,12 @@ async fn the_routes_follow_the_services_beside_idle_connections() {
     for name in words.filter(|word| word.starts_with("quorate_")) {
         assert!(metrics.contains(&format!("\n{name}{{")), "the alerts use {name}, which is not in {metrics}");
     }
+    let age = format!("\nquorate_cluster_backup_age_seconds{{node=\"{}\"}} ", cluster.node_id());
+    let is_recent = |metrics: String| {
+        let value = metrics.split_once(&age).expect("the gauge exists").1.lines().next().expect("a value");
+        value.parse().is_ok_and(|seconds: f64| seconds < 120.0)
+    };
+    soon(async { while !is_recent(ask(&cluster, "GET /metrics").await.1) {} }).await;
     cluster.shutdown().await;
     assert_eq!(soon(idle.pop().unwrap().read(&mut [0])).await.unwrap_or(0), 0);
 }

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::{env, fs};
 
+use quorate::cluster::Config;
 use quorate::core::NodeId;
 
 use crate::Result;
@@ -29,7 +30,7 @@ impl Processes {
             addresses.insert(node, listener.local_addr()?.to_string());
             listeners.push(listener);
         }
-        let secret = format!("{:016x}{:016x}", getrandom::u64()?, getrandom::u64()?);
+        let secret = Config::random_secret();
         let root = env::temp_dir().join(format!("quorate-tour-{:08x}", getrandom::u32()?));
         fs::create_dir(&root).map_err(|error| format!("cannot create {}: {error}", root.display()))?;
         Ok(Self { root, secret, addresses, running: BTreeMap::new() })

@@ -42,6 +42,21 @@ pub enum Error {
     /// The node has stopped.
     #[error(transparent)]
     Stopped(Stop),
+    /// The node was told to stop, so it does not become ready and starts no job.
+    #[error("the node was told to stop before it had finished starting")]
+    Stopping,
+    /// The node has stopped, but the application had to be cancelled.
+    #[error(
+        "the application was cancelled, because it had not ended within `stop_timeout` or before a second signal"
+    )]
+    NotDrained,
+    /// The list of members is not available.
+    #[error("cannot list the members: {source}")]
+    #[non_exhaustive]
+    Members {
+        /// The cause.
+        source: BoxError,
+    },
 }
 
 impl Error {

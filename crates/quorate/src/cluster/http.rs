@@ -19,10 +19,12 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{interval, sleep, timeout};
 
 use super::Error;
+use super::lifecycle::Lifecycle;
 use super::registry::Registry;
 
 pub(super) struct Routes {
     registry: Arc<Registry>,
+    lifecycle: Lifecycle,
     /// A check makes the peers sync their disks, so one runs at a time.
     checking: Mutex<()>,
 }
@@ -32,18 +34,22 @@ static RECORDER: LazyLock<Option<PrometheusHandle>> =
     LazyLock::new(|| PrometheusBuilder::new().install_recorder().ok());
 
 impl Routes {
-    pub(super) async fn bind(address: &str, registry: Arc<Registry>) -> Result<(Task, SocketAddr), Error> {
+    pub(super) async fn bind(
+        address: &str,
+        registry: Arc<Registry>,
+        lifecycle: Lifecycle,
+    ) -> Result<(Task, SocketAddr), Error> {
         let failed = |error| Error::start(format!("the routes on `http` ({address})"), error);
         let listener = TcpListener::bind(address.trim()).await.map_err(failed)?;
         let address = listener.local_addr().map_err(failed)?;
         // The services look the recorder up when they start.
         LazyLock::force(&RECORDER);
-        Ok((Self::spawn(listener, registry), address))
+        Ok((Self::spawn(listener, registry, lifecycle), address))
     }
 
     /// It is not async, so that the HTTP server is compiled in this crate and not in each that starts a node.
-    fn spawn(listener: TcpListener, registry: Arc<Registry>) -> Task {
-        let routes = Arc::new(Self { registry, checking: Mutex::default() });
+    fn spawn(listener: TcpListener, registry: Arc<Registry>, lifecycle: Lifecycle) -> Task {
+        let routes = Arc::new(Self { registry, lifecycle, checking: Mutex::default() });
         Task::spawn(|shutdown| async move {
             tokio::select! {
                 biased;
@@ -106,7 +112,7 @@ impl Routes {
             "/live" => verdict(
                 self.registry.health().or_else(|why| if why.is_stopped() { Err(why) } else { Ok(()) }),
             ),
-            "/ready" => verdict(self.registry.health()),
+            "/ready" => verdict(self.lifecycle.health().and_then(|()| self.registry.health())),
             "/safe-to-stop" => verdict(self.safe_to_stop().await),
             "/metrics" => (StatusCode::OK, self.metrics()),
             _ => (

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use quorate_core::{Checkable, ClusterId, InvalidConfig, NodeId};
 use quorate_driver::handle::{
-    Events, Handle, Observer, Publisher, Replicated, ShutdownSignal, Stop, Task, Unhealthy, UnsafeToStop,
-    Watch,
+    Events, Handle, Observer, Publisher, Replicated, Stop, Task, Unhealthy, UnsafeToStop, Watch,
 };
 use quorate_net::Endpoint;
 use quorate_net::tls::Tls;
@@ -14,25 +13,35 @@ use tokio::time::timeout;
 
 use super::directory::Directory;
 use super::error::BoxError;
+use super::handles::Handles;
+use super::lifecycle::Lifecycle;
 use super::registry::Registry;
-use super::{Config, Error, Event, ServiceStatus, Status};
+use super::supervisor::{POLL_INTERVAL, Supervisor};
+use super::{Config, Error, Event, Status, calls, signals};
 
 /// This process's node of a cluster, with its services. The [manual](crate::cluster) has an example.
 ///
-/// It is healthy while all its services are, and may stop if all of them may. [`Config::adding`] and [`Config::removing`]
+/// It is healthy while all its services are and it is not stopping, and may stop if all of them may. [`Config::adding`] and [`Config::removing`]
 /// make exceptions. If one of them stops, it stops the others.
-/// Dropping it stops them too, so keep it as long as their handles are in use.
+///
+/// Clones are cheap, and share the node. Dropping the last one stops the services too, so keep it as long as their handles are in use.
+/// A job or a call handler that holds a clone keeps the node running until it is stopped.
+#[derive(Clone)]
 #[must_use = "the node and its services stop when this is dropped"]
 pub struct Cluster {
-    pub(super) config: Config,
+    pub(super) config: Arc<Config>,
     pub(super) registry: Arc<Registry>,
+    pub(super) handles: Arc<Handles>,
+    pub(super) own_handlers: quorate_transport::backend::Registry,
+    pub(super) lifecycle: Lifecycle,
+    pub(super) signals: Arc<signals::Listener>,
     /// The task owns them, so that a stop releases them.
     resources: Weak<Resources>,
     node: NodeId,
     address: Option<String>,
     http_address: Option<std::net::SocketAddr>,
     observer: Observer<Status, Event>,
-    task: Task,
+    task: Arc<Task>,
 }
 
 /// What the services share.
@@ -51,7 +60,7 @@ impl Cluster {
     /// # Errors
     ///
     /// [`Error::Config`], or [`Error::Start`] if the directory or an address is in use or cannot be opened.
-    pub async fn start(config: Config) -> Result<Self, Error> {
+    pub async fn start(mut config: Config) -> Result<Self, Error> {
         config.check()?;
         let tls = Tls::with_secret(&config.secrets()?).map_err(|error| Error::start("TLS", error))?;
         let directory = open(&config).await?;
@@ -61,6 +70,7 @@ impl Cluster {
         }
         let endpoint = builder.bind_tls(&config.listen, &tls).await;
         let endpoint = Arc::new(endpoint.map_err(|error| Error::start("the endpoint on `listen`", error))?);
+        config.set_bound_port(endpoint.local_addr());
         Self::assemble(config, Resources { directory, transport: endpoint.clone() }, Some(endpoint)).await
     }
 
@@ -125,67 +135,75 @@ impl Cluster {
         endpoint: Option<Arc<Endpoint>>,
     ) -> Result<Self, Error> {
         let registry = Arc::new(Registry::default());
+        let lifecycle = Lifecycle::new(&config);
         #[cfg(feature = "cluster-http")]
         let http = match &config.http {
-            Some(address) => Some(super::http::Routes::bind(address, Arc::clone(&registry)).await?),
+            Some(address) => {
+                Some(super::http::Routes::bind(address, Arc::clone(&registry), lifecycle.clone()).await?)
+            }
             None => None,
         };
         #[cfg(not(feature = "cluster-http"))]
         let http = None;
-        Ok(Self::spawn(config, registry, resources, endpoint, http))
+        Ok(Self::spawn(config, registry, lifecycle, resources, endpoint, http))
     }
 
     /// It is not async, so that the node's task is compiled in this crate and not in each that starts a node.
     fn spawn(
         config: Config,
         registry: Arc<Registry>,
+        lifecycle: Lifecycle,
         resources: Resources,
         endpoint: Option<Arc<Endpoint>>,
         http: Option<(Task, std::net::SocketAddr)>,
     ) -> Self {
-        let resources = Arc::new(resources);
         let node = resources.transport.local().node;
         let address = resources.transport.advertised_address();
         let (routes, http_address) = http.unzip();
-        let publisher = Publisher::new(Status::default());
-        let (observer, weak, services) =
-            (publisher.observer(), Arc::downgrade(&resources), Arc::clone(&registry));
-        let task = Task::spawn(|shutdown| async move {
-            let failed = supervise(&services, &resources, &publisher, &shutdown).await;
-            mark_filled(&services, &resources).await;
-            // The services hand their leaderships over, so the endpoint outlasts them.
-            let mut stops = services.close().await;
-            let stopped = |(name, stop): (&String, &Stop)| ServiceStatus {
-                name: name.clone(),
-                health: Err(Unhealthy::stopped(stop)),
-            };
-            publisher.set_status(Status { services: stops.iter().map(stopped).collect() });
-            if let Some(endpoint) = endpoint {
-                endpoint.shutdown().await;
-            }
-            drop(resources);
-            if let Some(routes) = routes {
-                routes.shutdown().await;
-            }
-            let failure = failed.and_then(|name| stops.remove_entry(&name));
-            let failure =
-                failure.or_else(|| stops.into_iter().find(|(_, stop)| !matches!(stop, Stop::Shutdown)));
-            failure.map_or(Ok(()), |(service, source)| Err(Error::Service { service, source }))
-        });
+        let supervisor = Supervisor {
+            registry: Arc::clone(&registry),
+            handles: Arc::default(),
+            lifecycle: lifecycle.clone(),
+            publisher: Publisher::new(Status::default()),
+            resources: Arc::new(resources),
+            endpoint,
+            routes,
+        };
         tracing::info!(cluster = config.name, %node, address, directory = %config.directory.display(), "started the node");
-        Self { config, registry, resources: weak, node, address, http_address, observer, task }
+        Self {
+            config: Arc::new(config),
+            registry,
+            handles: Arc::clone(&supervisor.handles),
+            own_handlers: calls::own_handlers(),
+            lifecycle,
+            signals: Arc::default(),
+            resources: Arc::downgrade(&supervisor.resources),
+            node,
+            address,
+            http_address,
+            observer: supervisor.publisher.observer(),
+            task: Arc::new(Task::spawn(|shutdown| supervisor.run(shutdown))),
+        }
     }
 
     /// Waits until the node is healthy, which may take until the other nodes have started. It is cancel safe.
     ///
+    /// The node logs what it waits for, through `tracing`. Await this inside [`run_until`](Self::run_until), and a signal ends the wait.
+    ///
     /// # Errors
     ///
-    /// [`Error::Stopped`] if the node stops first.
+    /// [`Error::Stopped`] if the node stops first, or [`Error::Stopping`] if it is told to stop.
     pub async fn ready(&self) -> Result<(), Error> {
+        let mut pause = Duration::from_millis(1);
         while self.health().is_err() {
-            if let Ok(stop) = timeout(POLL_INTERVAL, self.stopped()).await {
+            // A node that is already closing its services will soon give its reason.
+            if self.lifecycle.is_stopping() && !self.lifecycle.is_closing() {
+                return Err(Error::Stopping);
+            }
+            if let Ok(stop) = timeout(pause, self.stopped()).await {
                 return Err(Error::Stopped(stop));
             }
+            pause = POLL_INTERVAL.min(pause + pause / 8);
         }
         Ok(())
     }
@@ -214,53 +232,6 @@ impl Cluster {
         match self.resources.upgrade() {
             Some(resources) => Ok(resources),
             None => Err(Error::Stopped(self.stopped().await)),
-        }
-    }
-}
-
-/// Publishes the services' health until a shutdown, or until one has stopped. Returns that one's name.
-async fn supervise(
-    registry: &Registry,
-    resources: &Arc<Resources>,
-    publisher: &Publisher<Status, Event>,
-    shutdown: &ShutdownSignal,
-) -> Option<String> {
-    let mut last = Status::default();
-    while timeout(POLL_INTERVAL, shutdown.requested()).await.is_err() {
-        mark_filled(registry, resources).await;
-        let status = registry.status();
-        for service in &status.services {
-            if !last
-                .services
-                .iter()
-                .any(|it| it.name == service.name && it.health.is_ok() == service.health.is_ok())
-            {
-                match &service.health {
-                    Ok(()) => tracing::info!(service = service.name, "the service is healthy"),
-                    Err(reason) => {
-                        tracing::info!(service = service.name, %reason, "the service is not healthy")
-                    }
-                }
-                publisher.emit(Event::HealthChanged(service.clone()));
-            }
-        }
-        publisher.set_status(status.clone());
-        if let Some(stopped) =
-            status.services.iter().find(|it| it.health.as_ref().is_err_and(Unhealthy::is_stopped))
-        {
-            return Some(stopped.name.clone());
-        }
-        last = status;
-    }
-    None
-}
-
-/// A marker is only a safeguard, so the node runs on without it, and the next start tries again.
-async fn mark_filled(registry: &Registry, resources: &Arc<Resources>) {
-    for (service, kind) in registry.take_filled() {
-        let (resources, name) = (Arc::clone(resources), service.clone());
-        if let Ok(Err(error)) = blocking(move || resources.directory.mark(&name, kind)).await {
-            tracing::warn!(service, %error, "cannot record in the directory that the service has data");
         }
     }
 }
@@ -298,7 +269,9 @@ impl Handle for Cluster {
     }
 
     fn health(&self) -> Result<(), Unhealthy> {
-        self.task.health().and_then(|()| self.registry.health())
+        self.task.health()?;
+        self.registry.health()?;
+        self.lifecycle.health()
     }
 
     async fn shutdown(&self) -> Stop {
@@ -315,6 +288,11 @@ impl Replicated for Cluster {
     async fn reserve_stop(&self, time: Duration) -> Result<(), UnsafeToStop> {
         self.registry.reserve_stop(time).await
     }
+
+    /// In a service with only one or two voters, this node first gives its vote to a spare.
+    async fn shutdown_when_safe(&self, limit: Duration) -> Result<Stop, UnsafeToStop> {
+        self.hand_over_and_shut_down(limit).await
+    }
 }
 
 impl fmt::Debug for Cluster {
@@ -325,5 +303,3 @@ impl fmt::Debug for Cluster {
             .finish_non_exhaustive()
     }
 }
-
-const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -35,10 +35,9 @@ impl Cluster {
         let (log, server) = (shared.directory.log.group(config.group), ServerConfig::default().with_admin());
         let member = Member::start_with(config, log, Arc::clone(&shared.transport), store, server).await;
         let member = member.map_err(|error| slot.failed(error))?;
-        slot.with_group(member.node())
-            .fill(member.clone(), None, |member| has_data(member.node()))
-            .await
-            .map(|()| member)
+        slot.with_group(member.node()).fill(member.clone(), None, |member| has_data(member.node())).await?;
+        self.handles.add_kv(name, &member);
+        Ok(member)
     }
 
     /// Starts a Raft node with your state machine, which must have a [strict schema](Schema::strict), and serves its clients.
@@ -54,7 +53,9 @@ impl Cluster {
         let node = node.map_err(|error| slot.failed(error))?;
         let server =
             Server::start(&node, ServerConfig::default().with_admin()).map_err(|error| slot.failed(error))?;
-        slot.with_group(&node).fill(node.clone(), Some(server), has_data).await.map(|()| node)
+        slot.with_group(&node).fill(node.clone(), Some(server), has_data).await?;
+        self.handles.add_raft(name, &node);
+        Ok(node)
     }
 
     /// Starts the node's sharded service, whose schema must be strict. Each range has three replicas, or `size` if that is less.
@@ -89,7 +90,8 @@ impl Cluster {
         config.raft = self.config.raft(self.node_id(), 0);
         if let Some(seed) = &mut config.raft.seed {
             // The service has an autopilot of its own, unless `tune` has changed this one.
-            let untuned = super::Config { tune: |_| {}, ..self.config.clone() }.raft(self.node_id(), 0);
+            let untuned =
+                super::Config { tune: |_| {}, ..super::Config::clone(&self.config) }.raft(self.node_id(), 0);
             seed.autopilot
                 .take_if(|autopilot| Some(*autopilot) == untuned.seed.and_then(|seed| seed.autopilot));
         }
@@ -117,7 +119,9 @@ impl Cluster {
         let has_data = move |server: &quorate_sharded::Server<S>| {
             stored > 1 || !super::Handle::status(server).ranges.is_empty()
         };
-        slot.fill(server, None, has_data).await.map(|()| client)
+        slot.fill(server, None, has_data).await?;
+        self.handles.add_sharded(name, &client);
+        Ok(client)
     }
 
     /// Starts the node's replica of a service registry.
@@ -136,10 +140,10 @@ impl Cluster {
         let server = server.map_err(|error| slot.failed(error))?;
         let admin = Server::admin_only(server.raft()).map_err(|error| slot.failed(error))?;
         let discovery = Discovery::new(server.client());
-        slot.with_group(server.raft())
-            .fill(server, Some(admin), |server| has_data(server.raft()))
-            .await
-            .map(|()| discovery)
+        let node = server.raft().clone();
+        slot.with_group(&node).fill(server, Some(admin), |server| has_data(server.raft())).await?;
+        self.handles.add_raft(name, &node);
+        Ok(discovery)
     }
 
     /// **Deletes** this node's data of a service that the program no longer starts, unless that is the sharded one. It does nothing if

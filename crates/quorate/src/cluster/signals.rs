@@ -1,55 +1,52 @@
-//! Stops a node on a signal.
+//! Turns signals into requests to stop.
 
+use std::convert::Infallible;
 use std::io;
+use std::sync::OnceLock;
 
-use quorate_driver::handle::{Handle, Replicated, Stop};
+use quorate_driver::handle::Task;
 #[cfg(unix)]
 use tokio::signal::unix::{self, SignalKind};
 
-use super::{Cluster, Error};
+use super::Error;
+use super::lifecycle::{Lifecycle, Urgency};
 
-impl Cluster {
-    /// Serves until a signal or a failure, and returns once the node has stopped.
-    ///
-    /// After SIGTERM it keeps serving until the other nodes can do without it, but at most for [`Config::stop_timeout`](super::Config::stop_timeout).
-    /// SIGINT, or a second signal, ends that wait. The node then hands its leaderships over. A cluster of `size` 1 or 2 does not wait.
-    ///
-    /// # Cancel safety
-    ///
-    /// A shutdown that has begun continues. The process keeps ignoring the two signals.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::Stopped`] if a service has failed, for example on a full disk. Exit then, so that a supervisor restarts the process.
-    #[doc(alias("SIGTERM", "graceful shutdown"))]
-    pub async fn run(&self) -> Result<(), Error> {
-        let mut signals = Signals::new().map_err(|error| Error::start("the signal handlers", error))?;
-        let signalled = async {
-            if signals.next().await == Signal::Terminate && self.config.size > 2 {
-                tracing::info!(
-                    "stopping once the other nodes can do without this one; another signal ends the wait"
-                );
-                tokio::select! {
-                    biased;
-                    _ = signals.next() => {}
-                    Err(reason) = self.shutdown_when_safe(self.config.stop_timeout) => tracing::warn!(%reason, "stopping anyway"),
-                }
-            }
-            self.shutdown().await
-        };
-        let stop = tokio::select! {
-            biased;
-            stop = self.stopped() => stop,
-            stop = signalled => stop,
-        };
-        if matches!(stop, Stop::Shutdown) { Ok(()) } else { Err(Error::Stopped(stop)) }
+/// Listens from its first use on, because a handler takes a signal's default action away from the whole process.
+#[derive(Default)]
+pub(super) struct Listener(OnceLock<Result<Option<Task>, String>>);
+
+impl Listener {
+    /// A listener that never listens, for a node in a test.
+    #[cfg(feature = "cluster-testing")]
+    pub(super) fn disabled() -> Self {
+        Self(OnceLock::from(Ok(None)))
+    }
+
+    pub(super) fn start(&self, lifecycle: &Lifecycle) -> Result<(), Error> {
+        let started = self.0.get_or_init(|| match Signals::new() {
+            Ok(signals) => Ok(Some(spawn(signals, lifecycle.clone()))),
+            Err(error) => Err(error.to_string()),
+        });
+        started.as_ref().map(drop).map_err(|error| Error::start("the signal handlers", error.as_str()))
     }
 }
 
-#[derive(PartialEq)]
-enum Signal {
-    Terminate,
-    Interrupt,
+fn spawn(mut signals: Signals, lifecycle: Lifecycle) -> Task {
+    let listen = async move {
+        let urgency = signals.next().await;
+        tracing::info!("stopping on a signal; another signal stops the node at once");
+        lifecycle.request_stop(urgency);
+        signals.next().await;
+        lifecycle.request_stop(Urgency::Forced);
+    };
+    Task::spawn(|shutdown| async move {
+        tokio::select! {
+            biased;
+            () = shutdown.requested() => {}
+            () = listen => {}
+        }
+        Ok::<(), Infallible>(())
+    })
 }
 
 #[cfg(unix)]
@@ -67,11 +64,11 @@ impl Signals {
         })
     }
 
-    async fn next(&mut self) -> Signal {
+    async fn next(&mut self) -> Urgency {
         tokio::select! {
             biased;
-            _ = self.interrupt.recv() => Signal::Interrupt,
-            _ = self.terminate.recv() => Signal::Terminate,
+            _ = self.interrupt.recv() => Urgency::Urgent,
+            _ = self.terminate.recv() => Urgency::Planned,
         }
     }
 }
@@ -85,8 +82,8 @@ impl Signals {
         tokio::signal::windows::ctrl_c().map(Self)
     }
 
-    async fn next(&mut self) -> Signal {
+    async fn next(&mut self) -> Urgency {
         self.0.recv().await;
-        Signal::Interrupt
+        Urgency::Urgent
     }
 }

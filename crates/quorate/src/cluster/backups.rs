@@ -1,0 +1,191 @@
+//! Scheduled backups of a node's services.
+
+mod folder;
+#[cfg(feature = "metrics")]
+mod gauges;
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
+use std::time::{Duration, SystemTime};
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use quorate_core::InvalidConfig;
+use quorate_kv::job::{Job, Run, Runner, TaskResult};
+use quorate_kv::{Kv, Op, Txn};
+use quorate_raft::{Node, StateMachine};
+
+use self::folder::Folder;
+use super::error::BoxError;
+use super::handles::Handles;
+use super::{Cluster, Error};
+
+/// When and where [`Cluster::schedule_backups`] writes backups.
+#[derive(Clone)]
+#[must_use = "pass it to `Cluster::schedule_backups`"]
+pub struct Backups {
+    directory: PathBuf,
+    interval: Duration,
+    keep: usize,
+    upload: Option<Arc<dyn Fn(Backup) -> BoxFuture<'static, TaskResult> + Send + Sync>>,
+}
+
+/// A complete backup, for [`Backups::with_upload`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Backup {
+    /// Its time in UTC and its cluster's ID, such as `20270103T160502.123Z-80c1f3a97b52e604`. Names sort by time.
+    pub name: String,
+    /// One file for each service, named `SERVICE.backup`. The paths are valid until the hook returns.
+    pub files: Vec<PathBuf>,
+}
+
+impl Backups {
+    /// Writes a backup into `directory` for each `interval`, of 100 ms to 365 days, and keeps the newest 24.
+    pub fn new(directory: impl Into<PathBuf>, interval: Duration) -> Self {
+        Self { directory: directory.into(), interval, keep: 24, upload: None }
+    }
+
+    /// Sets how many backups the directory keeps: at least 1. Older backups are deleted after a new one has succeeded.
+    #[doc(alias = "retention")]
+    pub fn keep(self, count: usize) -> Self {
+        Self { keep: count, ..self }
+    }
+
+    /// Calls `upload` with each backup, for example to copy it to object storage.
+    ///
+    /// A backup counts only once `upload` has succeeded. After a failure, the job takes a new backup and calls `upload` again.
+    /// `upload` is cancelled as any [job](quorate_kv::job) is, so give it a timeout and let it publish only complete copies.
+    pub fn with_upload<F>(self, upload: impl Fn(Backup) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = TaskResult> + Send + 'static,
+    {
+        Self { upload: Some(Arc::new(move |backup| upload(backup).boxed())), ..self }
+    }
+}
+
+impl fmt::Debug for Backups {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Backups")
+            .field("directory", &self.directory)
+            .field("interval", &self.interval)
+            .field("keep", &self.keep)
+            .finish_non_exhaustive()
+    }
+}
+
+impl Cluster {
+    /// Backs up all services except a leaderless store, as a [job](Self::start_job) in `store`. Call it once on each node, after the
+    /// services have started. The [manual](super::manual::embedding#schedule-backups) describes the files and the metrics.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use quorate::cluster::{Backups, Cluster, Error};
+    ///
+    /// async fn start(cluster: &Cluster) -> Result<(), Error> {
+    ///     let kv = cluster.kv("kv").await?;
+    ///     cluster.schedule_backups(&kv, Backups::new("/mnt/backups", Duration::from_secs(3600)).keep(48))?;
+    ///     Ok(())
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// As for [`start_job`](Self::start_job).
+    #[cfg_attr(docsrs, doc(cfg(feature = "kv-redb")))]
+    pub fn schedule_backups(&self, store: &Kv, backups: Backups) -> Result<Runner, Error> {
+        InvalidConfig::require(backups.keep > 0, "keep", backups.keep, "at least 1")?;
+        let has_directory = !backups.directory.as_os_str().is_empty();
+        InvalidConfig::require(has_directory, "directory", &backups.directory, "a path")?;
+        let interval = backups.interval;
+        let task = Arc::new(BackupTask {
+            folder: Folder::new(backups.directory.clone(), self.config.cluster_id()?),
+            settings: backups,
+            store: store.clone(),
+            handles: Arc::downgrade(&self.handles),
+            adding: self.config.adding.clone(),
+            removing: self.config.removing.clone(),
+        });
+        let runner =
+            self.start_job(store, Job::every(JOB, interval, move |run| Arc::clone(&task).run(run)))?;
+        #[cfg(feature = "metrics")]
+        gauges::spawn(self.node_id(), store, interval, self.lifecycle.clone());
+        Ok(runner)
+    }
+}
+
+struct BackupTask {
+    settings: Backups,
+    folder: Folder,
+    store: Kv,
+    /// It is weak, because the handles own the job.
+    handles: Weak<Handles>,
+    adding: Vec<String>,
+    removing: Vec<String>,
+}
+
+impl BackupTask {
+    async fn run(self: Arc<Self>, run: Run) -> TaskResult {
+        let started = now();
+        let mut draft = self.folder.begin(started).await?;
+        let sources = self.handles.upgrade().ok_or(Error::Stopping)?.lock().backup_sources.clone();
+        for (service, source) in sources {
+            // Too few nodes may run a service that is being added or removed.
+            let is_unformed = self.adding.contains(&service) && !source.has_data();
+            if !is_unformed && !self.removing.contains(&service) {
+                let written = source.write(&draft.add_file(&service)).await;
+                written.map_err(|error| format!("cannot back up the service `{service}`: {error}"))?;
+            }
+        }
+        if let Some(upload) = &self.settings.upload {
+            let backup = self.folder.set_pending(&mut draft).await?;
+            upload(backup).await.map_err(|error| format!("cannot upload the backup: {error}"))?;
+        }
+        let path = self.folder.finish(draft, self.settings.keep).await?;
+        tracing::info!(path = %path.display(), "wrote a backup");
+        let record = Op::put(NEWEST_KEY, humantime::format_rfc3339_millis(started).to_string());
+        self.store.txn(Txn::new().when(run.is_held()).then(record)).await?;
+        Ok(())
+    }
+}
+
+/// A service that can be backed up through one node.
+pub(super) trait Source: Send + Sync {
+    fn has_data(&self) -> bool;
+    fn write<'a>(&'a self, file: &'a Path) -> BoxFuture<'a, Result<(), BoxError>>;
+}
+
+impl<S: StateMachine> Source for Node<S> {
+    fn has_data(&self) -> bool {
+        super::services::has_data(self)
+    }
+
+    fn write<'a>(&'a self, file: &'a Path) -> BoxFuture<'a, Result<(), BoxError>> {
+        async move { Ok(self.backup_to(file).await.map(drop)?) }.boxed()
+    }
+}
+
+#[cfg(feature = "sharded")]
+impl<S: quorate_sharded::Shard> Source for quorate_sharded::Client<S> {
+    /// A client cannot tell, and a backup that fails is safer than one that lacks a service.
+    fn has_data(&self) -> bool {
+        true
+    }
+
+    fn write<'a>(&'a self, file: &'a Path) -> BoxFuture<'a, Result<(), BoxError>> {
+        async move { Ok(self.backup_to(file).await?) }.boxed()
+    }
+}
+
+#[expect(
+    clippy::disallowed_methods,
+    reason = "a backup's time is for people and alerts, and does not schedule anything"
+)]
+fn now() -> SystemTime {
+    SystemTime::now().max(SystemTime::UNIX_EPOCH)
+}
+
+const JOB: &str = "quorate-backups";
+/// When the newest successful backup began, in the form of RFC 3339.
+const NEWEST_KEY: &str = "quorate/backups/newest";

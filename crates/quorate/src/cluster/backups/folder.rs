@@ -1,0 +1,135 @@
+//! The directory of scheduled backups.
+//!
+//! A backup is the folder `TIME-CLUSTER`. Its name ends in `.partial` while it is written, and in `.pending` until it is uploaded.
+//! Anything else in the directory, such as another cluster's backups, is left alone.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use quorate_core::ClusterId;
+
+use super::Backup;
+use crate::cluster::error::BoxError;
+use crate::cluster::node::blocking;
+
+#[derive(Clone)]
+pub(super) struct Folder {
+    directory: PathBuf,
+    /// What follows the time in the name of each of this cluster's backups.
+    cluster: String,
+}
+
+/// A backup that does not count yet.
+pub(super) struct Draft {
+    name: String,
+    path: PathBuf,
+    files: Vec<String>,
+}
+
+impl Draft {
+    pub(super) fn add_file(&mut self, service: &str) -> PathBuf {
+        let file = format!("{service}.backup");
+        let path = self.path.join(&file);
+        self.files.push(file);
+        path
+    }
+}
+
+impl Folder {
+    pub(super) fn new(directory: PathBuf, cluster: ClusterId) -> Self {
+        Self { directory, cluster: format!("-{cluster}") }
+    }
+
+    /// Deletes what an interrupted run has left, and creates the folder of a new backup.
+    pub(super) async fn begin(&self, time: SystemTime) -> Result<Draft, BoxError> {
+        // Some file systems allow no colon.
+        let time = humantime::format_rfc3339_millis(time).to_string().replace(['-', ':'], "");
+        let name = format!("{time}{}", self.cluster);
+        self.on_disk(move |folder| {
+            fs::create_dir_all(&folder.directory)?;
+            folder.delete(&folder.list(PARTIAL)?)?;
+            let path = folder.directory.join(format!("{name}{PARTIAL}"));
+            fs::create_dir(&path)?;
+            Ok(Draft { name, path, files: Vec::new() })
+        })
+        .await
+    }
+
+    /// Marks a draft as complete. It replaces an earlier backup whose upload has failed, so failing uploads neither fill the disk nor
+    /// push older backups out.
+    pub(super) async fn set_pending(&self, draft: &mut Draft) -> Result<Backup, BoxError> {
+        let pending = self.directory.join(format!("{}{PENDING}", draft.name));
+        let partial = std::mem::replace(&mut draft.path, pending.clone());
+        self.on_disk(move |folder| {
+            let earlier = folder.list(PENDING)?;
+            folder.rename(&partial, &pending)?;
+            folder.delete(&earlier)
+        })
+        .await?;
+        let files = draft.files.iter().map(|file| draft.path.join(file)).collect();
+        Ok(Backup { name: draft.name.clone(), files })
+    }
+
+    /// Gives a draft its final name, and deletes the oldest backups beyond `keep`.
+    pub(super) async fn finish(&self, draft: Draft, keep: usize) -> Result<PathBuf, BoxError> {
+        self.on_disk(move |folder| {
+            // The new backup is not in this list, so it stays even if the clock was set back.
+            let earlier = folder.list("")?;
+            let path = folder.directory.join(draft.name);
+            folder.rename(&draft.path, &path)?;
+            folder.delete(&earlier[..earlier.len().saturating_sub(keep - 1)])?;
+            Ok(path)
+        })
+        .await
+    }
+
+    /// The names of this cluster's backups that end in `stage`, oldest first.
+    fn list(&self, stage: &str) -> io::Result<Vec<String>> {
+        let ending = format!("{}{stage}", self.cluster);
+        let mut names = Vec::new();
+        for entry in self.directory.read_dir()? {
+            let name = entry?.file_name().to_string_lossy().into_owned();
+            if name.strip_suffix(&ending).is_some_and(is_time) {
+                names.push(name);
+            }
+        }
+        names.sort_unstable();
+        Ok(names)
+    }
+
+    fn delete(&self, names: &[String]) -> io::Result<()> {
+        for name in names {
+            // An interrupted deletion must not leave a folder that looks complete.
+            let stem = name.trim_end_matches(PARTIAL).trim_end_matches(PENDING);
+            let partial = self.directory.join(format!("{stem}{PARTIAL}"));
+            fs::rename(self.directory.join(name), &partial)?;
+            fs::remove_dir_all(partial)?;
+        }
+        Ok(())
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        fs::rename(from, to)?;
+        if cfg!(unix) { File::open(&self.directory)?.sync_all() } else { Ok(()) }
+    }
+
+    async fn on_disk<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Self) -> io::Result<T> + Send + 'static,
+    ) -> Result<T, BoxError> {
+        let folder = self.clone();
+        let result = blocking(move || work(&folder)).await?;
+        result
+            .map_err(|error| format!("cannot write backups in {}: {error}", self.directory.display()).into())
+    }
+}
+
+/// Whether the text has the form `20270103T160502.123Z`.
+fn is_time(text: &str) -> bool {
+    text.replace(|letter: char| letter.is_ascii_digit(), "0") == "00000000T000000.000Z"
+}
+
+const PARTIAL: &str = ".partial";
+const PENDING: &str = ".pending";

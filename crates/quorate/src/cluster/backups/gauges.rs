@@ -1,0 +1,47 @@
+//! Reports the age of the newest backup on each node, whichever node has written that backup.
+
+use std::time::Duration;
+
+use metrics::gauge;
+use quorate_core::NodeId;
+use quorate_kv::{Entry, Kv};
+use quorate_raft::client::Consistency;
+use tokio::time::sleep;
+
+use super::{NEWEST_KEY, now};
+use crate::cluster::lifecycle::{Lifecycle, Urgency};
+
+/// The task ends when the node stops.
+pub(super) fn spawn(node: NodeId, store: &Kv, interval: Duration, lifecycle: Lifecycle) {
+    let labels = [("node", node.to_string())];
+    gauge!("quorate_cluster_backup_interval_seconds", &labels).set(interval);
+    let gauge = gauge!("quorate_cluster_backup_age_seconds", &labels);
+    gauge.set(f64::INFINITY);
+    let store = store.with_consistency(Consistency::Local);
+    let update = async move {
+        let mut newest = None;
+        loop {
+            // While the store cannot be read, the last known backup keeps aging.
+            if let Ok(entry) = store.get(NEWEST_KEY).await {
+                newest = entry;
+            }
+            gauge.set(newest.as_ref().and_then(age).map_or(f64::INFINITY, |age| age.as_secs_f64()));
+            sleep(UPDATE_INTERVAL).await;
+        }
+    };
+    tokio::spawn(async move {
+        tokio::select! {
+            biased;
+            _ = lifecycle.requested(Urgency::Urgent) => {}
+            () = update => {}
+        }
+    });
+}
+
+fn age(record: &Entry) -> Option<Duration> {
+    let began = humantime::parse_rfc3339(std::str::from_utf8(&record.value).ok()?).ok()?;
+    // A time in the future means that a clock is wrong. The size of the error counts as age, so that the alert is not silenced.
+    Some(now().duration_since(began).unwrap_or_else(|ahead| ahead.duration()))
+}
+
+const UPDATE_INTERVAL: Duration = Duration::from_secs(1);

@@ -1,0 +1,134 @@
+//! Typed calls between members, including from a node to itself.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_core::NodeId;
+use quorate_transport::backend::Registry;
+use quorate_transport::error::{Reason, RegisterError, RpcError};
+use quorate_transport::{
+    CallError, Handler, Message, NodeIdentity, ProtocolId, Registration, Rpc, SendError, Status, Transport,
+};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::{Cluster, Error};
+
+impl Cluster {
+    /// Answers [calls](Self::call) from all members, including this one, until the node stops. Clients with the `client_secret` cannot call.
+    ///
+    /// ```
+    /// use quorate::transport::{ProtocolId, Rpc};
+    ///
+    /// const GREET: Rpc<String, String> = Rpc::new(ProtocolId::USER);
+    ///
+    /// async fn greet_all(cluster: &quorate::Cluster) -> Result<(), Box<dyn std::error::Error>> {
+    ///     cluster.serve(GREET, async |_from, name| Ok(format!("hello, {name}")))?;
+    ///     for member in cluster.members().await?.nodes {
+    ///         println!("{}", cluster.call(GREET, member.id, &"Ada".to_owned()).await?);
+    ///     }
+    ///     Ok(())
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Start`] if the protocol already has a handler, or the node has stopped.
+    pub fn serve<Request, Response, Answer>(
+        &self,
+        rpc: Rpc<Request, Response>,
+        handler: impl Fn(NodeIdentity, Request) -> Answer + Send + Sync + 'static,
+    ) -> Result<(), Error>
+    where
+        Request: DeserializeOwned + Send + 'static,
+        Response: Serialize + 'static,
+        Answer: Future<Output = Result<Response, Status>> + Send,
+    {
+        let failed = |error| Error::start(format!("the handler of {rpc:?}"), error);
+        let transport = self.loopback().ok_or(RegisterError::Closed).map_err(failed)?;
+        let registration = rpc.serve(&transport, handler).map_err(failed)?;
+        self.handles.lock().call_handlers.push(registration);
+        Ok(())
+    }
+
+    /// Calls the handler that a member has passed to [`serve`](Self::serve). The member can be this node.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future drops the handler's future. The request may still have taken effect.
+    ///
+    /// # Errors
+    ///
+    /// An [`RpcError`]. Check its [`outcome`](RpcError::outcome) before retrying.
+    #[doc(alias("RPC", "forward"))]
+    pub async fn call<Request: Serialize, Response: DeserializeOwned>(
+        &self,
+        rpc: Rpc<Request, Response>,
+        member: NodeId,
+        request: &Request,
+    ) -> Result<Response, RpcError> {
+        let transport = self.loopback().ok_or(CallError::NotSent(Reason::Closed))?;
+        rpc.call(&transport, member, request).await
+    }
+
+    fn loopback(&self) -> Option<Loopback> {
+        Some(Loopback { peers: self.transport()?, own_handlers: self.own_handlers.clone() })
+    }
+}
+
+/// The handlers that a node can call on itself.
+pub(super) fn own_handlers() -> Registry {
+    Registry::new(OWN_CALLS_MAX)
+}
+
+/// Adds calls to the local node, which the contract of `Transport` forbids. It therefore stays private.
+struct Loopback {
+    peers: Arc<dyn Transport>,
+    own_handlers: Registry,
+}
+
+#[async_trait::async_trait]
+impl Transport for Loopback {
+    fn wrapped(&self) -> Option<&dyn Transport> {
+        Some(&*self.peers)
+    }
+
+    fn local(&self) -> &NodeIdentity {
+        self.peers.local()
+    }
+
+    fn try_send(&self, to: NodeId, message: Message) -> Result<(), SendError> {
+        self.peers.try_send(to, message)
+    }
+
+    async fn call(&self, to: NodeId, message: Message) -> Result<Bytes, CallError> {
+        if to != self.local().node {
+            return self.peers.call(to, message).await;
+        }
+        // A request that a peer would refuse must not work only while this node is the leader.
+        if message.body.len() > self.body_max() {
+            return Err(CallError::TooLarge { len: message.body.len(), max: self.body_max() });
+        }
+        let limit = message.deadline.unwrap_or(Duration::MAX);
+        let answer = self.own_handlers.answer(*self.local(), message.into());
+        match tokio::time::timeout(limit, answer).await {
+            Ok(Ok(body)) => Ok(body.into_bytes()),
+            Ok(Err(status)) => Err(CallError::Remote(status)),
+            Err(_) => Err(CallError::DeadlineExceeded { sent: true }),
+        }
+    }
+
+    fn register(
+        &self,
+        protocol: ProtocolId,
+        handler: Arc<dyn Handler>,
+    ) -> Result<Registration, RegisterError> {
+        let for_peers = self.peers.register(protocol, Arc::clone(&handler))?;
+        let for_itself = self.own_handlers.register(protocol, handler)?;
+        Ok(Registration::new(move || drop([for_peers, for_itself])))
+    }
+}
+
+/// Further concurrent calls of one protocol fail as overloaded.
+const OWN_CALLS_MAX: usize = 1024;

@@ -1,0 +1,125 @@
+//! What a node keeps for the application: its services' handles, its jobs and its call handlers.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use quorate_core::NodeId;
+use quorate_raft::error::AdminError;
+use quorate_raft::members::Members;
+use quorate_raft::{Node, StateMachine};
+use quorate_transport::Registration;
+
+#[cfg(feature = "kv-redb")]
+use super::backups::Source;
+use super::{Cluster, Error};
+
+/// Each Raft service has its own leader and its own list of members. These methods report on the first that the program has started
+/// with `kv`, `raft`, `state_machine` or `discovery`. For another service, ask its own handle.
+impl Cluster {
+    /// The leader, as far as this node knows. It is `None` during an election, and without a running Raft service.
+    ///
+    /// The answer can be out of date at once. For work that must run on one node, use a [job](super::manual::embedding#run-work-on-one-node).
+    pub fn leader(&self) -> Option<NodeId> {
+        self.handles.first_group()?.leader()
+    }
+
+    /// The members with their addresses and roles, as far as this node knows. It needs no leader. The list is empty until this node has
+    /// joined.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Members`] if no Raft service is running, or if that service is overloaded.
+    pub async fn members(&self) -> Result<Members, Error> {
+        let Some(group) = self.handles.first_group() else {
+            return Err(Error::Members { source: "no Raft service is running on this node".into() });
+        };
+        group.members().await.map_err(|error| Error::Members { source: error.into() })
+    }
+}
+
+/// A Raft node without the type of its state machine.
+trait Group: Send + Sync {
+    fn leader(&self) -> Option<NodeId>;
+    fn members(&self) -> BoxFuture<'_, Result<Members, AdminError>>;
+}
+
+impl<S: StateMachine> Group for Node<S> {
+    fn leader(&self) -> Option<NodeId> {
+        self.status().leader
+    }
+
+    fn members(&self) -> BoxFuture<'_, Result<Members, AdminError>> {
+        self.local_members().boxed()
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Handles(Mutex<State>);
+
+#[derive(Default)]
+pub(super) struct State {
+    first_group: Option<Arc<dyn Group>>,
+    pub(super) call_handlers: Vec<Registration>,
+    #[cfg(feature = "kv-redb")]
+    pub(super) stores: Vec<quorate_kv::Kv>,
+    #[cfg(feature = "kv-redb")]
+    pub(super) jobs: Vec<quorate_kv::job::Runner>,
+    #[cfg(feature = "kv-redb")]
+    pub(super) backup_sources: std::collections::BTreeMap<String, Arc<dyn Source>>,
+}
+
+impl Handles {
+    #[cfg_attr(not(feature = "kv-redb"), expect(unused_variables, reason = "only backups need the name"))]
+    pub(super) fn add_raft<S: StateMachine>(&self, name: &str, node: &Node<S>) {
+        let mut state = self.lock();
+        let node = Arc::new(node.clone());
+        #[cfg(feature = "kv-redb")]
+        state.backup_sources.insert(name.to_owned(), node.clone());
+        state.first_group.get_or_insert(node);
+    }
+
+    #[cfg(feature = "kv-redb")]
+    pub(super) fn add_kv(&self, name: &str, member: &quorate_kv::Member) {
+        self.add_raft(name, member.node());
+        self.lock().stores.push(quorate_kv::Kv::clone(member));
+    }
+
+    #[cfg(feature = "sharded")]
+    #[cfg_attr(not(feature = "kv-redb"), expect(unused_variables, reason = "only backups need the service"))]
+    pub(super) fn add_sharded<S: quorate_sharded::Shard>(
+        &self,
+        name: &str,
+        client: &quorate_sharded::Client<S>,
+    ) {
+        #[cfg(feature = "kv-redb")]
+        self.lock().backup_sources.insert(name.to_owned(), Arc::new(client.clone()));
+    }
+
+    /// Stops the jobs, and waits until their locks and those that the application has dropped are released.
+    pub(super) async fn release_locks(&self) {
+        #[cfg(feature = "kv-redb")]
+        {
+            use futures_util::future::{join, join_all};
+
+            let jobs = self.lock().jobs.clone();
+            let stores = self.lock().stores.clone();
+            let jobs_stopped = join_all(jobs.iter().map(super::Handle::shutdown));
+            join(jobs_stopped, join_all(stores.iter().map(quorate_kv::Kv::locks_released))).await;
+        }
+    }
+
+    pub(super) fn clear(&self) {
+        let state = std::mem::take(&mut *self.lock());
+        // The destructors of the application's handlers run without the lock.
+        drop(state);
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn first_group(&self) -> Option<Arc<dyn Group>> {
+        self.lock().first_group.clone()
+    }
+}
