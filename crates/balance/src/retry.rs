@@ -40,7 +40,7 @@ use std::time::Duration;
 use http::{HeaderMap, StatusCode};
 pub use quorate_resilience::http_middleware::Classifier;
 use quorate_resilience::http_middleware::{ByStatus, internal};
-use quorate_resilience::route::Target;
+use quorate_resilience::route::{Repeat, Target};
 use quorate_resilience::{Attempts, Clock, RetryBudget, RetryConfig, RetryPolicy, Rng, Time, TokioClock};
 #[doc(no_inline)]
 pub use quorate_resilience::{BudgetConfig, Failure, NoRetry, Outcome, Verdict};
@@ -200,15 +200,14 @@ impl<T> Retries<'_, T> {
     ///
     /// The server may have closed the connection while it was idle. So a resend uses an attempt only if it breaks too. Once
     /// the request has broken a new connection, each resend uses an attempt, and is left to [`retry`](Self::retry) while a
-    /// backend is untried. Each resend is charged to the budget, because the request may have reached the server.
+    /// backend is untried. Those resends are charged to the budget, because the request has reached a server.
     pub fn record_stale(&mut self, pick: &mut Pick<T>, is_idempotent: bool) -> bool {
         if self.has_resent {
             self.suspect_crash();
         }
         let is_first = !self.may_crash;
         let may_resend = is_idempotent
-            && (is_first || !self.has_untried() && self.attempts.count_resend())
-            && self.attempts.charge_resend(TokioClock::new().now());
+            && (is_first || !self.has_untried() && self.attempts.resend(TokioClock::new().now()));
         self.has_resent = may_resend && is_first;
         if !may_resend {
             pick.failure();
@@ -241,22 +240,21 @@ impl<T> Retries<'_, T> {
             _ if self.refusal.is_some_and(|refusal| refusal.is_throttled) => Target::Same,
             // Health lags behind a restart, and a proxy cannot wait for it.
             Some(_) if *is_proxy && !is_sent => Target::Working,
-            // After a response, the request has reached a server, even if the classifier knows that it had no effect.
-            Some(pick) if !pick.has_just_failed() && self.refusal.is_none() => Target::Working,
+            Some(pick) if !pick.has_just_failed() => Target::Working,
             Some(_) => Target::Other,
             None if *is_proxy => {
                 self.tried = self.excluded.clone();
                 next = Some(balancer.pick_last_resort(&mut self.tried).map_err(|_| NoRetry::Attempts)?);
                 Target::Other
             }
-            None if self.tried.is_empty() => Target::Missing,
             None => Target::Same,
         };
         let left = deadline.saturating_duration_since(Instant::now());
         // For a proxy, any pause is too long.
         let left = if *is_proxy { left.min(Duration::from_nanos(1)) } else { left };
         let now = TokioClock::new().now();
-        let pause = self.attempts.retry_to(target, now, now + left, failure)?;
+        let repeat = Repeat { target, is_unsent: self.is_unsent(&failure) };
+        let pause = self.attempts.retry_to(repeat, now, now + left, failure)?;
         if !pause.is_zero() {
             drop(next);
             sleep(pause).await;
@@ -277,6 +275,12 @@ impl<T> Retries<'_, T> {
     /// Whether a backend is left that the request has not been sent to.
     pub(crate) fn has_untried(&self) -> bool {
         self.pick_another().is_some()
+    }
+
+    /// Whether the attempt that ended with `failure` reached no server.
+    fn is_unsent(&self, failure: &Failure) -> bool {
+        // A response shows that it has reached one, even if the classifier knows that it had no effect.
+        failure.outcome() == Outcome::NotDone && self.refusal.is_none()
     }
 
     fn begin_attempt(&mut self, pick: Pick<T>) -> Pick<T> {

@@ -171,9 +171,9 @@ pub trait Judge<T, E> {
         None
     }
 
-    /// Whether the request can still be sent again. It is not part of the API.
+    /// Whether the request's body allows a hedge now. It is not part of the API.
     #[doc(hidden)]
-    fn is_request_replayable(&self) -> bool {
+    fn allows_hedge(&self) -> bool {
         true
     }
 }

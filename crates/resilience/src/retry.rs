@@ -52,7 +52,7 @@ pub use self::predicate::retry_if;
 pub use self::run::retry;
 pub use self::smooth::{SmoothBackoff, spread_pause};
 use crate::ConfigError;
-use crate::route::Target;
+use crate::route::{Repeat, Target};
 
 pub use quorate_core::{Backoff, Jitter, Rng};
 
@@ -277,13 +277,14 @@ impl Attempts<'_> {
         self.state.has_unsent_hedge || self.has_attempts_left()
     }
 
-    /// Charges a repeat that uses no attempt. Returns whether the budget allows it.
+    /// Begins an attempt without a backoff. Returns whether the attempt limit and the budget allow it.
     #[doc(hidden)]
-    pub fn charge_resend(&self, now: Time) -> bool {
-        self.policy.budget.as_ref().is_none_or(|budget| budget.withdraw(now, None).is_some())
+    pub fn resend(&mut self, now: Time) -> bool {
+        self.count_resend()
+            && self.policy.budget.as_ref().is_none_or(|budget| budget.withdraw(now, None).is_some())
     }
 
-    /// Counts an attempt that has been charged already. Returns whether the attempt limit allows it.
+    /// Counts an attempt without charging it. Returns whether the attempt limit allows it.
     #[doc(hidden)]
     pub fn count_resend(&mut self) -> bool {
         let is_allowed = self.has_attempts_left();
@@ -297,10 +298,10 @@ impl Attempts<'_> {
         self.state.hedge(self.policy, now)
     }
 
-    /// Records the failure of an attempt while others are still open.
+    /// Records that an attempt has reached no server, while others are still open.
     #[doc(hidden)]
-    pub fn hedge_failed(&mut self, failure: &Failure) {
-        self.state.hedge_failed(failure);
+    pub fn note_unsent_hedge(&mut self) {
+        self.state.note_unsent_hedge();
     }
 
     /// Returns the cutoff for retries: the earlier of the deadline and the end of [`RetryConfig::total`].
@@ -314,14 +315,14 @@ impl Attempts<'_> {
     ///
     /// [`NoRetry`] says why to stop. No retry is charged to the budget.
     pub fn retry(&mut self, now: Time, failure: Failure) -> Result<Duration, NoRetry> {
-        self.retry_to(Target::Same, now, self.state.end, failure)
+        self.retry_to(Repeat::UNROUTED, now, self.state.end, failure)
     }
 
     /// [`retry`](Self::retry) for a caller that has a choice of backends, and whose deadline can move.
     #[doc(hidden)]
     pub fn retry_to(
         &mut self,
-        target: Target,
+        repeat: Repeat,
         now: Time,
         end: Time,
         failure: Failure,
@@ -331,7 +332,7 @@ impl Attempts<'_> {
             budget.attempt_failed(&failure);
         }
         let rng = &self.rng;
-        self.state.retry(self.policy, now, failure, target, || rng.clone())
+        self.state.retry(self.policy, now, failure, repeat, || rng.clone())
     }
 
     /// Records success, which replenishes token-based budgets.
@@ -392,8 +393,8 @@ impl RetryState {
         Ok(())
     }
 
-    pub(crate) fn hedge_failed(&mut self, failure: &Failure) {
-        self.has_unsent_hedge = failure.outcome() == Outcome::NotDone && self.failovers < FAILOVERS_MAX;
+    pub(crate) fn note_unsent_hedge(&mut self) {
+        self.has_unsent_hedge = self.failovers < FAILOVERS_MAX;
     }
 
     pub(crate) fn retry(
@@ -401,7 +402,7 @@ impl RetryState {
         policy: &RetryPolicy,
         now: Time,
         failure: Failure,
-        target: Target,
+        Repeat { target, is_unsent }: Repeat,
         rng: impl FnOnce() -> Rng,
     ) -> Result<Duration, NoRetry> {
         match (failure.outcome(), failure.cause()) {
@@ -414,7 +415,6 @@ impl RetryState {
             (Outcome::Unknown, _) if !policy.idempotent => return Err(NoRetry::Unknown),
             (Outcome::NotDone | Outcome::Unknown, _) => {}
         }
-        let is_unsent = failure.outcome() == Outcome::NotDone;
         let is_free = is_unsent && target == Target::Working && self.failovers < FAILOVERS_MAX;
         if !is_free && !self.has_attempts_left(policy) {
             return Err(NoRetry::Attempts);
@@ -448,8 +448,7 @@ impl RetryState {
             return Err(NoRetry::Deadline);
         }
         // As in gRPC proposal A6, each repeat of a request that may have reached a server is charged.
-        let is_charged = !is_unsent || matches!(target, Target::Same | Target::Other);
-        if let Some(budget) = policy.budget.as_ref().filter(|_| is_charged) {
+        if let Some(budget) = policy.budget.as_ref().filter(|_| !is_unsent) {
             self.charge = Some(budget.withdraw(now, Some(&failure)).ok_or(NoRetry::Budget)?);
         }
         self.made += 1;

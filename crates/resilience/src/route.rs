@@ -8,9 +8,9 @@ use std::cell::Cell;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use quorate_core::NodeId;
+use quorate_core::{NodeId, Outcome};
 
-use crate::Verdict;
+use crate::{Failure, Verdict};
 
 /// The shortest wait for a response before a hedge.
 const HEDGE_DELAY_MIN: Duration = Duration::from_secs(10);
@@ -26,14 +26,26 @@ pub fn hedge_delay(call_timeout: Option<Duration>, attempts: u32) -> Duration {
 /// Where a retry would go.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Target {
-    /// A server that has been tried. The retry waits for a backoff, and is charged to the budget.
+    /// A server that has been tried, or none. The retry waits for a backoff.
     Same,
-    /// An untried backend. The retry starts at once, and is charged.
+    /// An untried backend. The retry starts at once.
     Other,
-    /// An untried backend that works. If nothing was sent, the retry uses neither the budget nor an attempt.
+    /// An untried backend that works. If nothing was sent, the retry uses no attempt.
     Working,
-    /// No backend has been found yet. The retry waits for a backoff, and is free.
-    Missing,
+}
+
+/// What an HTTP client knows about a retry, beyond the failure.
+#[derive(Clone, Copy, Debug)]
+pub struct Repeat {
+    /// Where it would go.
+    pub target: Target,
+    /// Whether the failed attempt reached no server, so that the retry is not charged to the budget.
+    pub is_unsent: bool,
+}
+
+impl Repeat {
+    /// The retry of a call without a route. Its failure may come from a server, even if it had no effect.
+    pub const UNROUTED: Self = Self { target: Target::Same, is_unsent: false };
 }
 
 /// A balancer, whatever its backends' type.
@@ -120,16 +132,18 @@ impl Route {
         self.0.hedge_delay
     }
 
+    /// Describes the retry that would follow the latest attempt's `failure`.
+    pub(crate) fn repeat(&self, failure: &Failure) -> Repeat {
+        // A response shows that the request has reached a server, even if the classifier knows that it had no effect.
+        let has_response = self.lock().latest != Ending::NoResponse;
+        Repeat { target: self.target(), is_unsent: !has_response && failure.outcome() == Outcome::NotDone }
+    }
+
     /// Where the next attempt would go.
-    pub(crate) fn target(&self) -> Target {
+    fn target(&self) -> Target {
         let history = self.lock();
         let Some(balancer) = history.balancer.as_ref().and_then(Weak::upgrade) else { return Target::Same };
-        match (balancer.target(&history.tried), history.latest) {
-            (_, Ending::Throttled) => Target::Same,
-            // The request has reached a server, even if the classifier knows that it had no effect.
-            (Target::Working, Ending::Response) => Target::Other,
-            (target, _) => target,
-        }
+        if history.latest == Ending::Throttled { Target::Same } else { balancer.target(&history.tried) }
     }
 
     /// Whether the next attempt would go to an untried backend.
@@ -158,7 +172,9 @@ impl Attempt {
 
     /// Notes that the attempt has ended without a response. The balancer has seen that itself.
     pub fn end_without_response(&self) {
-        self.route.lock().waiting[self.index] = None;
+        let mut history = self.route.lock();
+        history.latest = Ending::NoResponse;
+        history.waiting[self.index] = None;
     }
 
     /// Tells the balancer what the response says about its backend, and about the attempts that it has overtaken.

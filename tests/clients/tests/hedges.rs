@@ -377,3 +377,21 @@ async fn a_body_above_the_replay_limit_is_not_hedged() {
     layered(&balancer).oneshot(put()).await.unwrap();
     assert_eq!(count.get(), 2);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_layer_does_not_hedge_an_upload_that_advances() {
+    let count = Count::default();
+    let counter = count.clone();
+    let balancer = mock_backends(&["a", "b"], move |_, request| {
+        counter.add();
+        slow(request, SECOND)
+    });
+    // The body is within the replay limit when a hedge would be due, and exceeds it later.
+    let parts = stream::iter(0..25).then(|_| async {
+        sleep(SECOND).await;
+        io::Result::Ok(vec![0_u8; 60_000])
+    });
+    let request = Request::put("/").body(Body::from_stream(parts)).unwrap();
+    assert_eq!(layered(&balancer).oneshot(request).await.unwrap().status(), 200);
+    assert_eq!(count.get(), 1);
+}

@@ -77,6 +77,14 @@ async fn the_timeouts_of_a_reqwest_client_and_request_apply_and_are_reported() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_layer_with_the_default_limit_keeps_a_requests_longer_timeout() {
+    step_clock();
+    let (address, http) = (server(Script::Wait(31)).await, reqwest_client());
+    let request = http.post(format!("http://{address}/")).timeout(60 * SECOND).build().unwrap();
+    ClientLayer::with_timeout(30 * SECOND).unwrap().layer(http).oneshot(request).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_layers_own_limit_replaces_its_defaults_around_any_service() {
     step_clock();
     let (log, http) = (Log::default(), reqwest_client());

@@ -4,6 +4,7 @@
 
 mod balanced;
 mod bodies;
+mod budget;
 mod cases;
 mod ejection;
 mod grpc;

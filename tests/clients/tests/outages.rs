@@ -47,10 +47,12 @@ fn by_name_with(builder: Builder, hosts: &[&str], count: Count) -> Client {
 
 async fn no_get_fails_under_load_while_one_backend_works(policy: Policy) {
     for hosts in [&["a0", "b200"][..], &["a0", "b0", "c200"], &["a500", "b503", "c200"]] {
-        // Each of the 500 requests may need two repeats, which is more than the default budget allows.
         let mut config = seeded_config(policy);
-        config.budget.percent = 200;
-        config.budget.span = Duration::from_secs(60);
+        if hosts == ["a0", "b0", "c200"] {
+            // Two thirds of the requests reach a frozen server and need a hedge. The default budget allows 290 in the time.
+            config.budget.percent = 200;
+            config.budget.span = Duration::from_secs(60);
+        }
         let client = by_name_with(Client::builder().config(config), hosts, Count::default());
         for response in join_all((0..500).map(|_| tokio::spawn(client.get("/")))).await {
             assert_eq!(response.unwrap().unwrap().status(), 200, "{hosts:?}");

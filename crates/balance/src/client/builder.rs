@@ -147,7 +147,8 @@ impl Builder {
     /// The backend's address replaces the URL's host, so it is also the name for TLS and, unless the request has one, for
     /// the `Host` header. With an https [`origin`](Self::origin), a request for an http URL fails.
     ///
-    /// reqwest does not show the client's own timeout, so it cannot extend the call's. For more than 30 s, set [`timeout`](Self::timeout).
+    /// A call ends after 30 s even if `client` has a longer timeout, because reqwest does not show it. For more time, set
+    /// [`timeout`](Self::timeout) too.
     #[cfg(feature = "reqwest")]
     pub fn reqwest(self, client: super::reqwest::Client) -> Self {
         let service = quorate_resilience::http_middleware::internal::Reqwest(client);

@@ -58,9 +58,11 @@ impl<T> Retries<'_, T> {
         let is_throttled = self.refusal.is_some_and(|refusal| refusal.is_throttled);
         let is_stopped = failure.is_permanent() || failure.hint() == Some(Hint::Stop);
         let starts_at_once = !is_stopped && !is_throttled && self.has_untried();
+        if self.is_unsent(&failure) {
+            self.attempts.note_unsent_hedge();
+        }
         let Some(hedging) = &mut self.hedging else { return };
         if starts_at_once {
-            self.attempts.hedge_failed(&failure);
             hedging.due = Some(Instant::now());
         } else if is_stopped || failure.hint().is_some() {
             hedging.due = None;

@@ -111,13 +111,16 @@ impl ClientLayer {
     /// gRPC call without one has no limit. Set a deadline on each unary call, and keepalive on the channel.
     /// The layer has no circuit breaker, because one client may call many servers.
     ///
-    /// The layer cannot see a timeout of its inner service, such as a `reqwest::Client`. For more than 30 s, use
-    /// [`with_timeout`](Self::with_timeout).
+    /// A call ends after 30 s even if the inner service, such as a `reqwest::Client`, has a longer timeout, because the layer
+    /// cannot see that. For more time, use [`with_timeout`](Self::with_timeout).
     pub fn new() -> Self {
         Self::with_defaults(None)
     }
 
-    /// Like [`new`](Self::new), but all attempts end after `limit`. Only a `grpc-timeout` replaces the limit.
+    /// Like [`new`](Self::new), but all attempts end after `limit`, also those of a gRPC call.
+    ///
+    /// A `grpc-timeout` replaces the limit. A longer timeout of a reqwest request replaces only the default of 30 s, whether or
+    /// not you have set that here.
     ///
     /// # Errors
     ///

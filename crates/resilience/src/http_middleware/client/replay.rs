@@ -80,7 +80,9 @@ where
         let ReplayLayer { layer, wrap, is_idempotent, .. } = &self.layer;
         let is_idempotent = proof::is_idempotent(&parts.method, &parts.headers) || is_idempotent(&parts);
         let is_grpc = proof::is_grpc(&parts.headers);
-        let mut limit = proof::grpc_timeout(&parts.headers).or(layer.limit);
+        // Setting the default limit must not cut a request that has a longer timeout of its own.
+        let layer_limit = layer.limit.filter(|limit| *limit != TIMEOUT || request_timeout.is_none());
+        let mut limit = proof::grpc_timeout(&parts.headers).or(layer_limit);
         let mut pipelines = &layer.pipelines;
         if let Some(defaults) = &layer.defaults {
             // A gRPC call may be a quiet stream, so it has no default limit.
@@ -220,8 +222,11 @@ impl<B> Judge<Response<B>, Failed> for ByAttempt {
         Some(self.route.clone())
     }
 
-    fn is_request_replayable(&self) -> bool {
-        self.body.is_replayable()
+    fn allows_hedge(&self) -> bool {
+        // An upload that advances is not stuck. If it outgrew the replay limit beside a hedge, one of the two would break.
+        let delay = self.route.hedge_delay().unwrap_or_default();
+        let is_uploading = self.body.last_frame().is_some_and(|last_frame| last_frame.elapsed() < delay);
+        self.body.is_replayable() && !is_uploading
     }
 }
 

@@ -71,7 +71,7 @@ where
             this.flow.let_time_pass();
             if this.flow.is_hedge_due {
                 if let Poll::Ready(capacity) = this.op.poll_capacity(cx) {
-                    match this.flow.hedge(capacity.is_ok() && this.judge.is_request_replayable()) {
+                    match this.flow.hedge(capacity.is_ok() && this.judge.allows_hedge()) {
                         Some(context) => this.hedges.push(Box::pin(this.op.start(context))),
                         None => this.op.stand_back(),
                     }

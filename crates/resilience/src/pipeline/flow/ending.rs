@@ -8,7 +8,7 @@ use quorate_core::Time;
 use super::super::plan::{ATTEMPT, CALL, RACER};
 use super::super::{CallError, CallErrorKind, Ended, Pipeline, Verdict};
 use super::{Endings, Flow, Next, State, Tried};
-use crate::route::{Route, Target};
+use crate::route::Repeat;
 use crate::{Clock, EventKind, Failure, NoRetry};
 
 impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
@@ -141,10 +141,10 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         }
         let pipeline = &self.pipeline;
         let route = self.route.as_ref().filter(|_| !failure.is_own_rejection());
-        let target = route.map_or(Target::Same, Route::target);
+        let repeat = route.map_or(Repeat::UNROUTED, |route| route.repeat(&failure));
         // When the last retry has to begin.
         self.retry.end = self.call.end.min(self.call.entered() + policy.config().total);
-        match self.retry.retry(&policy, now, failure, target, || pipeline.fork_rng()) {
+        match self.retry.retry(&policy, now, failure, repeat, || pipeline.fork_rng()) {
             Ok(pause) => {
                 self.tell(EventKind::Retrying { attempt: self.retry.made, pause });
                 let error = if let Tried::Failed(result) = tried { result.err() } else { None };

@@ -46,9 +46,12 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
 
     /// Handles a failure while other attempts are open. As in gRPC proposal A6, the next hedge then starts at once.
     pub(super) fn replace_failed_attempt(&mut self, now: Time, failure: &Failure) {
+        let Some(route) = self.hedged_route().cloned() else { return };
+        if route.repeat(failure).is_unsent {
+            self.retry.note_unsent_hedge();
+        }
         let is_stopped = self.is_permanent || self.hint == Some(Hint::Stop);
-        if !is_stopped && self.hedged_route().is_some_and(Route::has_untried) {
-            self.retry.hedge_failed(failure);
+        if !is_stopped && route.has_untried() {
             self.hedge_at = now;
         }
     }
