@@ -29,6 +29,8 @@ pub(crate) enum Command {
     /// Adds this many large numbers to the history.
     Pad(usize),
     Diverge,
+    /// Each replica appends another number.
+    Draw,
 }
 
 impl Shard for Store {
@@ -48,6 +50,7 @@ impl Shard for Store {
             Command::Resize(bytes) => slot.bytes = bytes,
             Command::Pad(count) => slot.history.extend(vec![i64::MAX; count]),
             Command::Diverge => slot.history.push(DISSENTERS.replace(0)),
+            Command::Draw => slot.history.push(DRAWS.replace(DRAWS.get() + 1)),
             Command::Panic => panic!("as requested"),
         }
         slot.history.len()
@@ -140,6 +143,7 @@ pub(crate) const UNMIGRATABLE: &str = "unmigratable";
 thread_local! {
     /// How many more replicas apply [`Command::Diverge`] differently.
     pub(crate) static DISSENTERS: Cell<i64> = const { Cell::new(0) };
+    static DRAWS: Cell<i64> = const { Cell::new(0) };
 }
 
 fn text(key: &[u8]) -> String {
@@ -163,6 +167,7 @@ pub(crate) fn config(node: u64, size: usize) -> Config {
     let hot_spots = &mut config.hot_spots;
     (hot_spots.split_bytes, hot_spots.merge_bytes) = (600, 150);
     (hot_spots.window, hot_spots.sustain, hot_spots.cooldown) = (ms(50), ms(50), ms(50));
+    hot_spots.merge_after = Some(ms(50));
     (config.interval, config.call_timeout, config.down_after, config.dead_after) =
         (ms(150), ms(640), ms(600), ms(3000));
     (config.executor.backoff_max, config.executor.catalog_timeout) = (ms(300), ms(700));

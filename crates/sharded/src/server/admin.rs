@@ -1,5 +1,6 @@
 //! Carries out an operator's calls.
 
+use quorate_core::Outcome;
 use quorate_partition::{BoxError, PartitionId};
 use quorate_raft::error::AdminError;
 use quorate_raft::{Node, SerdeStateMachine, StateMachine};
@@ -38,6 +39,19 @@ impl Shared {
             Admin::CommitVersion(Some((range, version))) => self.commit_range(range, version).await,
             Admin::Health => Ok(verdict(self.health().map_err(|why| why.to_string()))),
             Admin::ReserveStop(time) => Ok(verdict(self.reserve_stop_in_time(time).await)),
+            Admin::KeepReplica(range) => self.keep_replica(range).await,
+        }
+    }
+
+    async fn keep_replica(&self, range: PartitionId) -> Result<Acted, BoxError> {
+        let group = self.view().groups.get(&range).map(|group| group.id);
+        let Some(node) = group.and_then(|group| self.replica(range, group)) else {
+            return Ok(Acted::Refused(format!("node {} has no replica of {range}", self.id)));
+        };
+        match node.keep_replica().await {
+            Ok(_) => Ok(Acted::Done),
+            Err(error) if error.outcome() == Outcome::NotDone => Ok(Acted::Refused(error.to_string())),
+            Err(error) => Err(error.into()),
         }
     }
 
@@ -59,11 +73,15 @@ impl Shared {
 
     /// The first range closes before the metadata records the restore, because only its log can rule out a command.
     async fn record_restore(&self, restore: Restore) -> Result<Acted, BoxError> {
+        let outline =
+            |it: &Metadata| Some((it.restore.is_some(), it.map()?.len(), it.map()?.lookup(b"").id()));
+        // A cluster that is still forming has not committed its version either, which is no reason for a final refusal.
+        let outline =
+            self.metadata.read(move |it| outline(it)).await?.ok_or("the cluster has not formed yet")?;
         if let Err(refusal) = self.check_upgraded().await? {
             return Ok(Acted::Refused(refusal));
         }
-        let first = |it: &Metadata| Some((it.restore.is_some(), it.map()?.len(), it.map()?.lookup(b"").id()));
-        match self.metadata.read(move |it| first(it)).await?.ok_or("the cluster has not formed yet")? {
+        match outline {
             (true, ..) => {}
             (false, 1, first) => {
                 let closed =
