@@ -48,6 +48,7 @@ impl fmt::Display for NodeIdentity {
 /// | `0x0030` to `0x003f` | `quorate-membership` |
 /// | `0x0040` to `0x004f` | `quorate-discovery` |
 /// | `0x0050` | `quorate-sharded` |
+/// | `0x0060` to `0x006f` | `quorate` |
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize), serde(transparent))]
 pub struct ProtocolId(u16);
