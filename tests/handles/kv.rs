@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_kv::handle::{LeaseEvent, Stop};
-use quorate_kv::job::Job;
+use quorate_kv::lock::job::Job;
 use quorate_kv::raft::members::Change;
 use quorate_kv::raft::storage::Memory;
 use quorate_kv::{Config, Error, Handle, Kv, Member};

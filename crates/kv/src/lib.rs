@@ -18,7 +18,6 @@ mod member;
 
 // Public modules that draw on those layers.
 pub mod handle;
-pub mod job;
 pub mod manual;
 #[cfg(feature = "sharded")]
 #[cfg_attr(docsrs, doc(cfg(feature = "sharded")))]

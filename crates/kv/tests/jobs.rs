@@ -4,7 +4,7 @@ use std::future::pending;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use quorate_kv::job::{Job, JobEvent, Run, Runner};
+use quorate_kv::lock::job::{Job, JobEvent, Run, Runner};
 use quorate_kv::{Handle, Op, Txn};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -30,7 +30,7 @@ struct Start {
 
 impl Starts {
     /// Records a start, and then is busy for `time`.
-    async fn work(self, process: u64, run: Run, time: Duration) -> quorate_kv::job::TaskResult {
+    async fn work(self, process: u64, run: Run, time: Duration) -> quorate_kv::lock::job::TaskResult {
         let guard = self.running.try_lock();
         self.list.lock().unwrap().push(Start { process, run, at: Instant::now(), overlaps: guard.is_err() });
         sleep(time).await;

@@ -40,7 +40,7 @@ mod testing;
 pub use quorate_driver::handle::{Handle, Replicated};
 #[cfg(feature = "kv-redb")]
 #[doc(no_inline)]
-pub use quorate_kv::job::{Job, Run, TaskResult};
+pub use quorate_kv::lock::job::{Job, Run, TaskResult};
 
 pub use self::agreement::Disagreement;
 #[cfg(feature = "kv-redb")]

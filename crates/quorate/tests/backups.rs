@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use quorate::cluster::{Backup, Backups, Cluster, Error, Handle, TestCluster};
-use quorate::kv::job::JobEvent;
+use quorate::kv::lock::job::JobEvent;
 use quorate::raft::recovery;
 
 use crate::embedding::stores;

@@ -3,7 +3,7 @@
 //! Each holder or waiter puts a key on a lease of its own: the name, a zero byte, and the lease's ID in hexadecimal. The key
 //! with the lowest `create_revision` holds the lock, and each waiter watches only the key before its own.
 //!
-//! To keep a task running in one process, or to run it at intervals, use a [job](crate::job).
+//! To keep a task running in one process, or to run it at intervals, use a [`job`].
 //!
 //! ```
 //! use std::time::Duration;
@@ -17,6 +17,8 @@
 //!     lock.release().await
 //! }
 //! ```
+
+pub mod job;
 
 use std::pin::pin;
 use std::time::Duration;
@@ -155,7 +157,7 @@ impl Lock {
     }
 
     /// Like [`release`](Self::release), but it waits for a majority.
-    pub(crate) async fn release_through_outages(mut self) {
+    async fn release_through_outages(mut self) {
         // After a final error, the lease expires.
         let _ = through_outages(|| self.claim.kv.revoke(self.claim.lease)).await;
         self.claim.is_revoked = true;
@@ -298,9 +300,7 @@ impl Queue {
 }
 
 /// A claim must not be given up in an outage: it would outlast that, and block its own successor.
-pub(crate) async fn through_outages<T, F: Future<Output = Result<T, Error>>>(
-    call: impl Fn() -> F,
-) -> Result<T, Error> {
+async fn through_outages<T, F: Future<Output = Result<T, Error>>>(call: impl Fn() -> F) -> Result<T, Error> {
     loop {
         match call().await {
             Err(error) if error.is_transient() => {}

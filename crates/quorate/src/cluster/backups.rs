@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use quorate_core::InvalidConfig;
-use quorate_kv::job::{Job, Run, Runner, TaskResult};
+use quorate_kv::lock::job::{Job, Run, Runner, TaskResult};
 use quorate_kv::{Kv, Op, Txn};
 use quorate_raft::{Node, StateMachine};
 
@@ -28,8 +28,10 @@ pub struct Backups {
     directory: PathBuf,
     interval: Duration,
     keep: usize,
-    upload: Option<Arc<dyn Fn(Backup) -> BoxFuture<'static, TaskResult> + Send + Sync>>,
+    upload: Option<Upload>,
 }
+
+type Upload = Arc<dyn Fn(Backup) -> BoxFuture<'static, TaskResult> + Send + Sync>;
 
 /// A complete backup, for [`Backups::with_upload`].
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -56,7 +58,7 @@ impl Backups {
     /// Calls `upload` with each backup, for example to copy it to object storage.
     ///
     /// A backup counts only once `upload` has succeeded. After a failure, the job takes a new backup and calls `upload` again.
-    /// `upload` is cancelled as any [job](quorate_kv::job) is, so give it a timeout and let it publish only complete copies.
+    /// `upload` is cancelled as any [job](quorate_kv::lock::job) is, so give it a timeout and let it publish only complete copies.
     pub fn with_upload<F>(self, upload: impl Fn(Backup) -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = TaskResult> + Send + 'static,

@@ -64,7 +64,7 @@ pub(super) struct State {
     #[cfg(feature = "kv-redb")]
     pub(super) stores: Vec<quorate_kv::Kv>,
     #[cfg(feature = "kv-redb")]
-    pub(super) jobs: Vec<quorate_kv::job::Runner>,
+    pub(super) jobs: Vec<quorate_kv::lock::job::Runner>,
     #[cfg(feature = "kv-redb")]
     pub(super) backup_sources: std::collections::BTreeMap<String, Arc<dyn Source>>,
 }

@@ -4,7 +4,7 @@
 //!
 //! ```
 //! use std::time::Duration;
-//! use quorate_kv::job::{Job, Run, Runner, TaskResult};
+//! use quorate_kv::lock::job::{Job, Run, Runner, TaskResult};
 //! use quorate_kv::{Kv, Op, Txn};
 //!
 //! async fn report(kv: Kv, run: Run) -> TaskResult {
