@@ -28,7 +28,7 @@ struct Total(u64);
 impl SerdeStateMachine for Total {
     type Command = u64;
     type Response = ();
-    const SCHEMA: Schema = Schema::strict();
+    const SCHEMA: Schema = Schema::exact();
 
     fn apply(&mut self, amount: u64, _: &ApplyContext) {
         self.0 += amount;

@@ -10,7 +10,7 @@ pub use crate::operation::{Conflict, Context};
 #[cfg(feature = "scan")]
 pub use crate::store::Page;
 #[cfg(feature = "typed")]
-pub use crate::store::Typed;
+pub use crate::store::{Merge, Typed};
 #[cfg(feature = "driver")]
 pub use crate::store::{Causal, LastWriter, Register, Siblings};
 #[cfg(all(feature = "driver", feature = "consensus"))]

@@ -27,7 +27,7 @@ pub(crate) enum Command {
 impl SerdeStateMachine for Orders {
     type Command = Command;
     type Response = ();
-    const SCHEMA: Schema = Schema::strict();
+    const SCHEMA: Schema = Schema::exact();
 
     fn apply(&mut self, command: Command, _: &ApplyContext) {
         match command {

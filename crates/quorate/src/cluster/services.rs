@@ -40,7 +40,7 @@ impl Cluster {
         Ok(member)
     }
 
-    /// Starts a Raft node with your state machine, which must have a [strict schema](Schema::strict), and serves its clients.
+    /// Starts a Raft node with your state machine, which must have an [exact](Schema::exact) or strict schema, and serves its clients.
     ///
     /// # Errors
     ///
@@ -58,7 +58,7 @@ impl Cluster {
         Ok(node)
     }
 
-    /// Starts the node's sharded service, whose schema must be strict. Each range has three replicas, or `size` if that is less.
+    /// Starts the node's sharded service, whose schema must be exact or strict. Each range has three replicas, or `size` if that is less.
     /// That number cannot change.
     ///
     /// # Errors
@@ -197,6 +197,6 @@ pub(super) fn has_data(node: &Node<impl StateMachine>) -> bool {
 }
 
 pub(super) fn require_strict(schema: Schema) -> Result<(), InvalidConfig> {
-    let allowed = "`Schema::strict()`, so that an upgrade cannot drop stored fields";
+    let allowed = "`Schema::exact()`, so that an upgrade cannot drop stored fields";
     InvalidConfig::require(schema.is_strict(), "SCHEMA", format_args!("lenient"), allowed)
 }

@@ -246,7 +246,7 @@ async fn a_typed_merge_keeps_siblings_whose_fields_it_would_lose() {
     struct Peak {
         level: u64,
     }
-    impl quorate_quorum::store::Merge for Peak {
+    impl quorate_quorum::keyspace::Merge for Peak {
         fn merge(&mut self, other: Self) {
             self.level = self.level.max(other.level);
         }

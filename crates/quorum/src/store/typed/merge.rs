@@ -17,7 +17,7 @@ use crate::keyspace::{MergeFn, unmerged};
 ///
 /// ```
 /// use std::collections::BTreeSet;
-/// use quorate_quorum::{Keyspace, store::Merge};
+/// use quorate_quorum::{Keyspace, keyspace::Merge};
 ///
 /// #[derive(serde::Serialize, serde::Deserialize)]
 /// struct Visitors(BTreeSet<String>);
