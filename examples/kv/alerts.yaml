@@ -9,7 +9,11 @@ groups:
         annotations:
           summary: "The process does not answer. Its output says why it has stopped."
       - alert: QuorateClusterDown
-        expr: max by (job) (up{job=~"quorate.*"}) == 0
+        # Without any pod, service discovery leaves no `up` series. The second line finds a cluster that has had one within a day.
+        expr: >
+          max by (job) (up{job=~"quorate.*"}) == 0
+          or (max by (job) (max_over_time(up{job=~"quorate.*"}[1d])) unless max by (job) (up))
+          or absent(up{job=~"quorate.*"})
         for: 1m
         labels: { severity: critical }
         annotations:
@@ -32,6 +36,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "One more failure stops the group. Start or replace a node."
+      - alert: QuorateSizeDiffers
+        expr: max by (job) (quorate_raft_disagreements) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The nodes have different values of QUORATE_SIZE. The leader's log names them."
       - alert: QuorateDamage
         expr: quorate_raft_damage_total > 0 unless quorate_raft_damage_total == quorate_raft_damage_total offset 1h
         labels: { severity: warning }
@@ -42,6 +52,12 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Replicas differ. Check that apply is deterministic."
+      - alert: QuorateDispute
+        expr: max by (job, group) (quorate_raft_is_disputed) == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Replicas differ and no majority agrees. They still serve. Usually apply reads a clock, draws a random ID or iterates a HashMap. Deploy a fix, then run quorate-admin keep-replica."
       - alert: QuorateMigrationFailed
         expr: quorate_raft_has_failed_migration == 1
         labels: { severity: warning }
@@ -53,3 +69,9 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Delete keys, or raise the limit with quorate-admin limits."
+      - alert: QuorateBackupTooOld
+        expr: min by (job) (quorate_cluster_backup_age_seconds) > 2 * max by (job) (quorate_cluster_backup_interval_seconds)
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "No scheduled backup has succeeded for two intervals. The nodes' logs say why."

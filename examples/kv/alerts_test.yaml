@@ -19,16 +19,38 @@ tests:
       - { series: 'quorate_raft_damage_total{job="quorate-bad", group="1", node="1"}', values: 1x90 }
       - { series: 'quorate_raft_divergences_total{job="quorate-good", group="1", node="1"}', values: 0x90 }
       - { series: 'quorate_raft_divergences_total{job="quorate-bad", group="1", node="1"}', values: 1x90 }
+      - { series: 'quorate_raft_is_disputed{job="quorate-good", group="1", node="1"}', values: 0x90 }
+      - { series: 'quorate_raft_is_disputed{job="quorate-bad", group="1", node="1"}', values: 1x90 }
       - { series: 'quorate_raft_has_failed_migration{job="quorate-good", group="1", node="1"}', values: 0x90 }
       - { series: 'quorate_raft_has_failed_migration{job="quorate-bad", group="1", node="1"}', values: 1x90 }
       - { series: 'quorate_kv_data_bytes{job="quorate-good", group="1", node="1"}', values: 10x90 }
       - { series: 'quorate_kv_data_bytes{job="quorate-bad", group="1", node="1"}', values: 90x90 }
       - { series: 'quorate_kv_data_limit_bytes{job="quorate-good", group="1", node="1"}', values: 100x90 }
       - { series: 'quorate_kv_data_limit_bytes{job="quorate-bad", group="1", node="1"}', values: 100x90 }
+      - { series: 'quorate_raft_disagreements{job="quorate-good", group="1", node="1"}', values: 1x5 0x85 }
+      - { series: 'quorate_raft_disagreements{job="quorate-bad", group="1", node="1"}', values: 2x90 }
+      # The newest backup that any node reports counts.
+      - { series: 'quorate_cluster_backup_age_seconds{job="quorate-good", node="1"}', values: 600x90 }
+      - { series: 'quorate_cluster_backup_age_seconds{job="quorate-good", node="2"}', values: 90000x90 }
+      - { series: 'quorate_cluster_backup_age_seconds{job="quorate-bad", node="1"}', values: 9000x90 }
+      - { series: 'quorate_cluster_backup_interval_seconds{job="quorate-good", node="1"}', values: 3600x90 }
+      - { series: 'quorate_cluster_backup_interval_seconds{job="quorate-bad", node="1"}', values: 3600x90 }
     promql_expr_test:
       - expr: count by (job) (ALERTS{alertstate="firing"})
         eval_time: 15m
-        exp_samples: [{ labels: '{job="quorate-bad"}', value: 9 }]
+        exp_samples: [{ labels: '{job="quorate-bad"}', value: 12 }]
       - expr: count by (job) (ALERTS{alertstate="firing"})
         eval_time: 80m
-        exp_samples: [{ labels: '{job="quorate-bad"}', value: 7 }]
+        exp_samples: [{ labels: '{job="quorate-bad"}', value: 10 }]
+  # The pods of one cluster disappear after 10 minutes, and those of the other after 30.
+  - interval: 1m
+    input_series:
+      - { series: 'up{job="quorate-first"}', values: 1x10 stale }
+      - { series: 'up{job="quorate-second"}', values: 1x30 stale }
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="QuorateClusterDown", alertstate="firing"})
+        eval_time: 15m
+        exp_samples: [{ labels: '{job="quorate-first"}', value: 1 }]
+      - expr: count(ALERTS{alertname="QuorateClusterDown", alertstate="firing", job=""})
+        eval_time: 35m
+        exp_samples: [{ labels: '{}', value: 1 }]

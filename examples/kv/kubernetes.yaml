@@ -71,10 +71,8 @@ spec:
               valueFrom: { fieldRef: { fieldPath: status.podIP } }
             - name: QUORATE_ZONE
               valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
-            - name: QUORATE_SECRET
-              valueFrom: { secretKeyRef: { name: kv, key: secret } }
-            - name: QUORATE_CLIENT_SECRET
-              valueFrom: { secretKeyRef: { name: kv, key: client-secret } }
+            - { name: QUORATE_SECRET_FILE, value: /secrets/secret }
+            - { name: QUORATE_CLIENT_SECRET_FILE, value: /secrets/client-secret }
           ports:
             - { name: quorate, containerPort: 7000 }
             - { name: http, containerPort: 8080 }
@@ -93,6 +91,10 @@ spec:
             periodSeconds: 2
           volumeMounts:
             - { name: data, mountPath: /data }
+            - { name: secrets, mountPath: /secrets, readOnly: true }
+      volumes:
+        - name: secrets
+          secret: { secretName: kv, defaultMode: 0440 }
   volumeClaimTemplates:
     - metadata:
         name: data
