@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate::cluster::{Cluster, Error, Handle, Replicated};
 use quorate::raft::client::{Admin, ClientConfig, Servers};
-use quorate::raft::recovery::force_recover;
+use quorate::raft::recovery::{Backup, force_recover};
 use quorate::raft::{Log, Node, NodeId};
 use tokio::time::sleep;
 
@@ -118,6 +118,67 @@ async fn a_leader_with_a_leftover_size_takes_no_vote() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_cluster_grows_from_one_node_to_three_under_load() {
+    let deployment = Deployment::new();
+    deployment.list(1);
+    let first = deployment.process(0, 1).await;
+    let steps = async {
+        deployment.list(3);
+        let (second, _third) = tokio::join!(deployment.process(1, 3), deployment.process(2, 3));
+        deployment.terminate(&first).await;
+        second.raft.propose(0).await.expect("the cluster serves without the first node");
+        let first = deployment.process(0, 3).await;
+        first.until_voters(3).await;
+        assert!(first.cluster.disagreements().is_empty());
+        first.cluster.until_safe_to_stop(MINUTE).await.unwrap();
+    };
+    deployment.under_load(steps).await;
+}
+
+/// Shrinks three nodes to the one on host `kept`.
+async fn shrink(kept: usize, pace: Pace) {
+    let deployment = Deployment::new();
+    let mut nodes = deployment.processes().await;
+    let steps = async {
+        for (host, node) in nodes.iter_mut().enumerate() {
+            deployment.terminate(node).await;
+            *node = deployment.process(host, 1).await;
+        }
+        if pace == Pace::AsDocumented {
+            nodes[kept].until_voters(1).await;
+        }
+        for host in (0..3).filter(|host| *host != kept) {
+            deployment.terminate(&nodes[host]).await;
+        }
+        nodes[kept].raft.propose(0).await.expect("the last node serves");
+        assert_eq!(nodes[kept].voters().await, 1);
+    };
+    deployment.under_load(steps).await;
+}
+
+#[derive(PartialEq, Clone, Copy)]
+enum Pace {
+    AsDocumented,
+    /// The operator does not wait until there is one voter.
+    Hasty,
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_shrinks_from_three_nodes_to_one_under_load() {
+    shrink(0, Pace::AsDocumented).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[cfg_attr(debug_assertions, ignore = "slow")]
+async fn a_cluster_shrinks_to_any_of_its_nodes_at_any_pace() {
+    for kept in 0..3 {
+        for pace in [Pace::AsDocumented, Pace::Hasty] {
+            shrink(kept, pace).await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_voter_that_keeps_crashing_loses_its_vote_to_a_spare() {
     let deployment = Deployment::new();
     let nodes = deployment.processes().await;
@@ -211,4 +272,13 @@ async fn a_service_that_all_nodes_have_just_deleted_does_not_start_empty() {
         cluster
     };
     let _nodes = tokio::join!(start(0), start(1), start(2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_names_its_service() {
+    let deployment = Deployment::new();
+    deployment.list(1);
+    let node = deployment.process(0, 1).await;
+    node.raft.backup_to(deployment.path("backup")).await.unwrap();
+    assert_eq!(Backup::load(deployment.path("backup")).unwrap().service(), Some("a"));
 }

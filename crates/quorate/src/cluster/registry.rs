@@ -283,8 +283,10 @@ impl Registry {
 }
 
 impl Slot<'_> {
-    /// Names the service's Raft node, whose members are compared and whose vote is handed over before a stop.
+    /// Names the service's Raft node. Its backups get the service's name, its members are compared, and its vote is handed
+    /// over before a stop.
     pub(super) fn with_group(mut self, node: &Node<impl StateMachine>) -> Self {
+        node.name_service(self.name);
         self.group = Some(Arc::new(node.clone()));
         self
     }

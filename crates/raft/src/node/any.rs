@@ -31,6 +31,8 @@ pub(crate) struct AnyNode {
     pub(super) node: NodeId,
     pub(super) driver: Arc<Driver<RaftHost>>,
     pub(super) seeding: Option<Seeding>,
+    /// The name that its backups have.
+    pub(super) service: std::sync::OnceLock<String>,
     pub(super) published: Observer<Status, Event>,
     pub(super) token: Arc<Mutex<ReadToken>>,
     #[cfg_attr(not(feature = "typed"), allow(dead_code))]

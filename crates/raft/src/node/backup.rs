@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 use super::{AnyNode, Node};
 use crate::engine::SnapshotView;
 use crate::node::driver::Request;
-use crate::node::recovery::{Backup, BackupError, write_file};
+use crate::node::recovery::{Backup, BackupError, is_service_name, write_named_file};
 use crate::node::stop::{StopReason, guarded};
 use crate::types::entry::EntryId;
 use crate::types::error::ReadError;
@@ -50,14 +50,22 @@ impl<S: StateMachine> Node<S> {
         let path = path.as_ref().to_owned();
         self.any.backup_to(path).await
     }
+
+    /// Has this node's backups name their service. It is for `quorate::Cluster`, and only the first call counts.
+    #[doc(hidden)]
+    pub fn name_service(&self, name: &str) {
+        assert!(is_service_name(name), "the caller has checked the name");
+        self.any.service.get_or_init(|| name.to_owned());
+    }
 }
 
 impl AnyNode {
     async fn backup(&self) -> Result<Backup, ReadError> {
+        let service = self.service();
         let taken = self.with_view(|lineage, view, _| {
             let data =
                 view.writer.into_bytes().map_err(|error| BackupError::Unencodable(error.to_string()))?;
-            Ok(Backup { last: view.last, lineage, data })
+            Ok(Backup { last: view.last, lineage, service, data })
         });
         taken.await.map_err(|error| match error {
             BackupError::Read(error) => error,
@@ -69,7 +77,15 @@ impl AnyNode {
     }
 
     async fn backup_to(&self, path: PathBuf) -> Result<EntryId, BackupError> {
-        self.with_view(move |lineage, view, is_wanted| write_file(&path, &lineage, view, is_wanted)).await
+        let service = self.service();
+        self.with_view(move |lineage, view, is_wanted| {
+            write_named_file(&path, &lineage, service.as_deref(), view, is_wanted)
+        })
+        .await
+    }
+
+    pub(crate) fn service(&self) -> Option<String> {
+        self.service.get().cloned()
     }
 
     /// Runs `write` on a current view, beside the applies. Its last argument tells whether the caller still waits and

@@ -16,13 +16,14 @@ use std::path::PathBuf;
 use quorate_core::{ClusterId, InvalidConfig, NodeId, Outcome, StoreId};
 
 pub use self::backup::Backup;
+pub(crate) use self::backup::is_service_name;
 #[doc(hidden)]
 pub use self::file::NewFile;
 #[doc(hidden)]
 pub use self::founding::Founding;
 pub use self::skip::skip_command;
 pub use self::stream::BackupError;
-pub(crate) use self::stream::{write_backup, write_file};
+pub(crate) use self::stream::{write_backup, write_file, write_named_file};
 use crate::storage::{HardState, Recovered, Storage, StorageError, Write};
 use crate::types::entry::{Entry, EntryId, EntryPayload, Index, Membership};
 use crate::types::error::Misconfiguration;

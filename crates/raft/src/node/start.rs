@@ -95,6 +95,7 @@ async fn run(
         node: config.node,
         driver,
         seeding,
+        service: Default::default(),
         published,
         token,
         was_ready,

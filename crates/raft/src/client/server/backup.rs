@@ -40,12 +40,13 @@ impl Downloads {
             error => Code::Refused.because(error),
         })?;
         let (last, status) = (view.last, node.watch());
+        let service = node.service();
         tokio::task::spawn_blocking(move || {
             let chunks =
                 Chunks { calls, checksum: 0, is_running: &|| status.has_changed().is_ok(), is_lost: false };
             let mut out = BufWriter::with_capacity(CHUNK_BYTES, chunks);
             let write = || {
-                out.write_all(&Backup::header(last, &lineage))?;
+                out.write_all(&Backup::header(last, &lineage, service.as_deref()))?;
                 view.writer.write_to(&mut out)?;
                 out.flush()?;
                 let checksum = out.get_ref().checksum;

@@ -78,7 +78,7 @@ fn as_backup(mut snapshot: SnapshotReader) -> Result<Backup, StorageError> {
     let (last, mut data) = (snapshot.meta.last, Vec::new());
     // The reader keeps its error for `finish`.
     let _ = snapshot.read_to_end(&mut data);
-    snapshot.finish().map(|()| Backup { last, lineage, data: data.into() })
+    snapshot.finish().map(|()| Backup { last, lineage, service: None, data: data.into() })
 }
 
 fn done(completion: Completion) -> EngineInput {

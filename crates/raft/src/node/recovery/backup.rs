@@ -31,6 +31,7 @@ use crate::types::wire::reader::{Reader, ReaderExt};
 pub struct Backup {
     pub(crate) last: EntryId,
     pub(crate) lineage: Vec<Instance>,
+    pub(crate) service: Option<String>,
     pub(crate) data: Bytes,
 }
 
@@ -38,6 +39,11 @@ impl Backup {
     /// The last log entry that the backup includes.
     pub fn last(&self) -> EntryId {
         self.last
+    }
+
+    /// The name of the service of `quorate::Cluster` whose data this is. Other backups, and those of release 0.1.3, have none.
+    pub fn service(&self) -> Option<&str> {
+        self.service.as_deref()
     }
 
     /// Writes the backup to a new file, and syncs it and its directory. On Unix, only its owner can read it.
@@ -67,20 +73,24 @@ impl Backup {
 
     /// The contents of a backup file.
     pub fn to_bytes(&self) -> Bytes {
-        let mut bytes = Self::header(self.last, &self.lineage);
+        let mut bytes = Self::header(self.last, &self.lineage, self.service());
         bytes.reserve(self.data.len() + size_of::<u32>());
         bytes.put_slice(&self.data);
         bytes.put_u32_le(crc32c::crc32c(&bytes));
         bytes.freeze()
     }
 
-    /// What precedes the state in a file.
-    pub(crate) fn header(last: EntryId, lineage: &[Instance]) -> BytesMut {
+    /// What precedes the state in a file. Version 2 adds the service's name, after its length as a `u8`.
+    pub(crate) fn header(last: EntryId, lineage: &[Instance], service: Option<&str>) -> BytesMut {
         let mut bytes = BytesMut::from(MAGIC);
-        bytes.put_u8(VERSION);
+        bytes.put_u8(if service.is_some() { NAMED_VERSION } else { VERSION });
         bytes.put_u64_le(last.term);
         bytes.put_u64_le(last.index);
         put_instances(&mut bytes, lineage);
+        if let Some(service) = service {
+            bytes.put_u8(u8::try_from(service.len()).expect("`name_service` has checked the length"));
+            bytes.put_slice(service.as_bytes());
+        }
         bytes
     }
 
@@ -102,12 +112,22 @@ impl Backup {
     /// Decodes bytes that start with the magic prefix and lack the checksum.
     pub(super) fn decode(body: Bytes) -> Result<Self, RecoveryError> {
         let mut reader = Reader::new(body.slice(MAGIC.len()..));
-        match (reader.u8(), reader.id(), reader.instances()) {
-            (Ok(VERSION), Ok(last), Ok(lineage)) if (1..u64::MAX / 2).contains(&last.index) => {
-                Ok(Self { last, lineage, data: reader.rest() })
-            }
-            _ => Err(RecoveryError::InvalidBackup("this release does not know its format")),
+        let (Ok(version @ (VERSION | NAMED_VERSION)), Ok(last), Ok(lineage)) =
+            (reader.u8(), reader.id(), reader.instances())
+        else {
+            return Err(UNKNOWN_FORMAT);
+        };
+        if !(1..u64::MAX / 2).contains(&last.index) {
+            return Err(UNKNOWN_FORMAT);
         }
+        let mut service = None;
+        if version == NAMED_VERSION {
+            let name =
+                reader.u8().and_then(|length| reader.bytes(length.into())).map_err(|_| UNKNOWN_FORMAT)?;
+            let name = std::str::from_utf8(&name).ok().filter(|name| is_service_name(name));
+            service = Some(name.ok_or(UNKNOWN_FORMAT)?.to_owned());
+        }
+        Ok(Self { last, lineage, service, data: reader.rest() })
     }
 
     /// Checks a new program against real data, in a test. It restores the state into `machine`, migrates it to that
@@ -171,7 +191,7 @@ pub(super) fn fill(
     // After a crash from here on, no node starts empty. After an error, the caller decides.
     record(new_cluster(owner, String::new(), recovered.store, EntryId::ZERO, Vec::new(), None)?.0)?;
     files.as_deref().map(import::clear).transpose()?;
-    let Backup { last, lineage, data } =
+    let Backup { last, lineage, data, .. } =
         read(files.as_deref()).inspect_err(|_| drop(record(recovered.hard_state)))?;
     let (hard, membership) = new_cluster(owner, String::new(), recovered.store, last, lineage, None)?;
     record(hard)?;
@@ -181,9 +201,52 @@ pub(super) fn fill(
     Ok(last)
 }
 
+/// A restore uses the name in a file name, so it must not be a path.
+pub(crate) fn is_service_name(name: &str) -> bool {
+    (1..=64).contains(&name.len())
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+}
+
+const UNKNOWN_FORMAT: RecoveryError = RecoveryError::InvalidBackup("this release does not know its format");
 pub(super) const NOT_A_BACKUP: RecoveryError =
     RecoveryError::InvalidBackup("it is not a quorate-raft backup");
 pub(super) const CHECKSUM_MISMATCH: RecoveryError =
     RecoveryError::InvalidBackup("it is damaged or truncated (checksum mismatch)");
 pub(super) const MAGIC: &[u8] = b"quorate-raft-backup\0";
 const VERSION: u8 = 1;
+const NAMED_VERSION: u8 = 2;
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn named(service: &str) -> Backup {
+        let service = Some(service.to_owned());
+        Backup { last: EntryId::new(1, 2), lineage: Vec::new(), service, data: Bytes::from_static(b"state") }
+    }
+
+    #[test]
+    fn version_2_is_frozen() {
+        let unnamed = Backup::header(EntryId::new(1, 2), &[], None);
+        let expected = [MAGIC, b"\x02", &unnamed[MAGIC.len() + 1..], b"\x02kv", b"state"].concat();
+        assert_eq!(named("kv").to_bytes()[..expected.len()], expected[..]);
+    }
+
+    #[test]
+    fn a_path_is_no_name() {
+        assert!(Backup::from_bytes(named("../kv").to_bytes()).is_err());
+    }
+
+    proptest! {
+        #[test]
+        fn a_name_round_trips_and_damage_causes_no_panic(name in "[a-z0-9_-]{1,64}", at: prop::sample::Index, byte: u8) {
+            let mut bytes = named(&name).to_bytes().to_vec();
+            prop_assert!(Backup::from_bytes(bytes.clone()).is_ok_and(|backup| backup == named(&name)));
+            let at = MAGIC.len() + at.index(bytes.len() - MAGIC.len());
+            bytes[at] = byte;
+            let _ = Backup::decode(bytes.into());
+        }
+    }
+}

@@ -199,6 +199,11 @@ pub enum BackupFile {
     Unrelated,
 }
 
+/// The service that a backup names. Call it on a file that [`verify_backup`] has found intact.
+pub fn backup_service(path: &Path) -> Result<Option<String>, RecoveryError> {
+    Ok(Backup::decode(Chunks::open(path, &|_| ())?.read()?)?.service)
+}
+
 /// Reads a whole backup in bounded memory. `progress` gets the size of each piece.
 pub fn verify_backup(path: &Path, progress: &dyn Fn(u64)) -> io::Result<BackupFile> {
     let mut start = Vec::new();

@@ -79,14 +79,14 @@ pub fn restore_file(
             // Damage is the likelier cause.
             Err(unknown) => return Err(chunks.find_map(Result::err).unwrap_or(unknown)),
         };
-        let Backup { last, lineage, data } = head;
+        let Backup { last, lineage, service, data } = head;
         let is_whole = chunks.is_verified;
         let parts = std::iter::once(Ok(data)).chain(chunks);
         let data = match files {
             Some(files) if !is_whole => import::store(files, last, parts)?,
             _ => parts.collect::<Result<Vec<_>, _>>()?.concat().into(),
         };
-        Ok(Backup { last, lineage, data })
+        Ok(Backup { last, lineage, service, data })
     })
 }
 
@@ -144,10 +144,21 @@ pub(crate) fn write_file(
     view: SnapshotView,
     is_wanted: &dyn Fn() -> bool,
 ) -> Result<EntryId, BackupError> {
+    write_named_file(path, lineage, None, view, is_wanted)
+}
+
+/// Like [`write_file`], for a backup that may name its service.
+pub(crate) fn write_named_file(
+    path: &Path,
+    lineage: &[Instance],
+    service: Option<&str>,
+    view: SnapshotView,
+    is_wanted: &dyn Fn() -> bool,
+) -> Result<EntryId, BackupError> {
     let failed = |source| BackupError::File { path: path.into(), source };
     let new = NewFile::create(path).map_err(failed)?;
     let last = view.last;
-    write_checksummed(&mut &new.file, lineage, view, is_wanted, &failed)?;
+    write_checksummed(&mut &new.file, lineage, service, view, is_wanted, &failed)?;
     new.finish().map_err(failed)?;
     Ok(last)
 }
@@ -155,7 +166,7 @@ pub(crate) fn write_file(
 /// Writes the contents of a backup file.
 pub(crate) fn write_backup(out: &mut dyn Write, lineage: &[Instance], view: SnapshotView) -> io::Result<()> {
     let failed = |source| BackupError::File { path: PathBuf::new(), source };
-    write_checksummed(out, lineage, view, &|| true, &failed).map_err(|error| match error {
+    write_checksummed(out, lineage, None, view, &|| true, &failed).map_err(|error| match error {
         BackupError::File { source, .. } => source,
         error => io::Error::other(error),
     })
@@ -165,6 +176,7 @@ pub(crate) fn write_backup(out: &mut dyn Write, lineage: &[Instance], view: Snap
 fn write_checksummed(
     file: &mut dyn Write,
     lineage: &[Instance],
+    service: Option<&str>,
     view: SnapshotView,
     is_wanted: &dyn Fn() -> bool,
     failed: &dyn Fn(io::Error) -> BackupError,
@@ -172,7 +184,7 @@ fn write_checksummed(
     let output = Output { file, checksum: 0, is_wanted, failure: None };
     let mut out = BufWriter::with_capacity(BUFFER_BYTES, output);
     let written = out
-        .write_all(&Backup::header(view.last, lineage))
+        .write_all(&Backup::header(view.last, lineage, service))
         .and_then(|()| view.writer.write_to(&mut out))
         .and_then(|()| out.flush());
     let (Output { file, checksum, failure, .. }, _) = out.into_parts();
