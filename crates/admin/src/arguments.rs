@@ -41,8 +41,17 @@ pub(crate) struct Arguments {
 
 impl Arguments {
     pub(crate) fn group(&self) -> u64 {
-        let service = self.service.as_deref().filter(|name| !name.is_empty());
-        self.group.or(service.map(group_of)).unwrap_or(0)
+        self.group.or(self.service().map(group_of)).unwrap_or(0)
+    }
+
+    /// The service that was named, unless `--group` overrides it.
+    pub(crate) fn service(&self) -> Option<&str> {
+        self.service.as_deref().filter(|name| !name.is_empty() && self.group.is_none())
+    }
+
+    #[cfg(feature = "offline")]
+    pub(crate) fn has_group(&self) -> bool {
+        self.group.is_some()
     }
 }
 
@@ -62,7 +71,7 @@ pub(crate) fn group_of(service: &str) -> u64 {
 #[derive(Args)]
 #[command(next_help_heading = "TLS")]
 pub(crate) struct TlsArguments {
-    /// A file with a client's secret, or the cluster's. Without one, QUORATE_SECRET is used if it is set
+    /// A file with a client's secret, or the cluster's. Without one, QUORATE_SECRET or QUORATE_SECRET_FILE is used
     #[arg(long, global = true, value_name = "FILE", conflicts_with = "certificate")]
     pub(crate) secret_file: Option<PathBuf>,
     /// This program's certificate chain, in PEM
@@ -145,6 +154,17 @@ pub(crate) enum OfflineCommand {
         /// The index of the entry, from the node's error or from `inspect`
         index: u64,
         /// Skip it although the node has recorded no panic there, as after an abort
+        #[arg(long)]
+        force: bool,
+        /// Do not ask for confirmation
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Delete one service's data from a stopped node of `quorate::Cluster`, such as after `recover` on another node
+    DeleteService {
+        /// The node's directory
+        path: PathBuf,
+        /// Delete it although it may be the only copy
         #[arg(long)]
         force: bool,
         /// Do not ask for confirmation

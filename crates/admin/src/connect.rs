@@ -50,7 +50,11 @@ fn endpoint(
             None => Endpoint::client_tls(cluster, &tls)?,
         });
     }
-    let secret = match (&tls.secret_file, env::var("QUORATE_SECRET")) {
+    // As on a node, the variable with the secret itself wins.
+    let variable = |name| env::var_os(name).filter(|value| !value.is_empty());
+    let mounted = variable("QUORATE_SECRET_FILE").filter(|_| variable("QUORATE_SECRET").is_none());
+    let file = tls.secret_file.clone().or(mounted.map(std::path::PathBuf::from));
+    let secret = match (&file, env::var("QUORATE_SECRET")) {
         (Some(path), _) => std::fs::read_to_string(path).map_err(|error| {
             format!("cannot read the secret in {} as UTF-8 text: {error}", path.display())
         })?,

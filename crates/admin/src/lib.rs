@@ -54,7 +54,7 @@ pub fn run(arguments: impl IntoIterator<Item: Into<OsString> + Clone>) -> ExitCo
             (command.has_effect(), execute(command.has_effect(), sharded::run(&arguments, command)))
         }
         #[cfg(feature = "offline")]
-        Action::Offline(command) => return offline::run(command, arguments.group(), arguments.json),
+        Action::Offline(command) => return offline::run(command, &arguments),
         #[cfg(not(feature = "offline"))]
         Action::Offline(_) => {
             let error = "this build cannot read files; build it with the feature `kv-redb` or `offline`";

@@ -7,6 +7,7 @@ mod directory;
 mod overlay;
 mod problem;
 mod progress;
+mod service;
 mod store;
 
 use std::process::ExitCode;
@@ -15,15 +16,19 @@ use self::backup::Backup;
 use self::change::Skip;
 use self::directory::Findings;
 use self::problem::{Kind, Problem};
-use crate::arguments::{OfflineCommand, Source};
+use crate::arguments::{Arguments, OfflineCommand, Source};
 use crate::output::Report;
 
-pub(crate) fn run(command: &OfflineCommand, group: u64, as_json: bool) -> ExitCode {
+pub(crate) fn run(command: &OfflineCommand, arguments: &Arguments) -> ExitCode {
+    let group = arguments.group();
     let (result, has_effect) = match command {
         OfflineCommand::Verify(source) => (examine(source, group, true), false),
         OfflineCommand::Inspect(source) => (examine(source, group, false), false),
         OfflineCommand::Restore { backup, directory, node, yes } => {
-            (change::restore(backup, directory, group, *node, *yes), true)
+            (change::restore(backup, directory, arguments, *node, *yes), true)
+        }
+        OfflineCommand::DeleteService { path, force, yes } => {
+            (service::delete(path, arguments.service(), *force, *yes), true)
         }
         OfflineCommand::Clone { source, new_name, yes } => {
             (change::clone(source, group, *new_name, *yes), true)
@@ -39,7 +44,7 @@ pub(crate) fn run(command: &OfflineCommand, group: u64, as_json: bool) -> ExitCo
             true,
         ),
     };
-    result.unwrap_or_else(Problem::report).print(as_json, if has_effect { 3 } else { 1 })
+    result.unwrap_or_else(Problem::report).print(arguments.json, if has_effect { 3 } else { 1 })
 }
 
 fn examine(source: &Source, group: u64, verify: bool) -> Result<Report, Problem> {

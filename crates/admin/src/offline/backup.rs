@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use quorate_raft::recovery::offline::{BackupFile, verify_backup};
+use quorate_raft::recovery::offline::{BackupFile, backup_service, verify_backup};
 use quorate_raft::storage::EntryId;
 
 use super::problem::{Kind, Problem};
@@ -11,6 +11,7 @@ use super::progress::Progress;
 pub(super) struct Backup {
     pub(super) last: EntryId,
     pub(super) instance: Option<u64>,
+    pub(super) service: Option<String>,
     pub(super) bytes: u64,
 }
 
@@ -20,7 +21,11 @@ impl Backup {
             (verify_backup(path, &|bytes| progress.add(bytes)), progress.bytes())
         });
         let problem = match found.map_err(|error| Problem::io(path, &error))? {
-            BackupFile::Intact { last, instance } => return Ok(Self { last, instance, bytes }),
+            BackupFile::Intact { last, instance } => {
+                let service =
+                    backup_service(path).map_err(|error| Kind::Damaged.because(error).at(path.display()))?;
+                return Ok(Self { last, instance, service, bytes });
+            }
             BackupFile::Damaged => Kind::Damaged
                 .because("the backup is truncated or fails its checksum")
                 .remedy("use another copy"),

@@ -18,18 +18,20 @@ use super::describe::{entry, warning_lines, warnings};
 use super::directory::{Findings, RESTORING};
 use super::problem::{Kind, Problem};
 use super::progress::Progress;
-use super::store;
-use crate::arguments::Source;
+use super::{service, store};
+use crate::arguments::{Arguments, Source, group_of};
 use crate::output::{Report, printable};
 
 pub(super) fn restore(
     file: &Path,
     directory: &Path,
-    group: u64,
+    arguments: &Arguments,
     node: NodeId,
     yes: bool,
 ) -> Result<Report, Problem> {
-    let last = Backup::verify(file)?.last;
+    let Backup { last, service: recorded, .. } = Backup::verify(file)?;
+    let service = restored_service(arguments, recorded.as_deref())?;
+    let group = service.map_or(arguments.group(), group_of);
     let exists = directory.try_exists().map_err(|error| Problem::io(directory, &error))?;
     let findings = exists.then(|| Findings::of_log(directory, false)).transpose()?;
     let log = findings.as_ref().map_or(directory, |findings| &findings.log).to_owned();
@@ -69,17 +71,39 @@ pub(super) fn restore(
     ];
     // `Log::open` looks for these, so that a node does not start empty by mistake.
     let (marker, finished) = (log.join(format!("{RESTORING}{group}")), log.join("raft-restored"));
-    let plan = Plan { log, group, node, last, effects, warnings: Vec::new() };
+    let plan = Plan { log: log.clone(), group, node, last, effects, warnings: Vec::new() };
     Ok(plan.carry_out(yes, findings, |disk, progress| {
         fs::write(&marker, "")
             .and_then(|()| disk.sync_directory())
             .map_err(|error| Problem::io(&marker, &error))?;
+        if let Some(service) = service {
+            service::mark_restored(&log, service)?;
+        }
         restore_file(file, open(&disk)?.group(group), node, &|bytes| progress.add(bytes)).map_err(failed)?;
         fs::rename(&marker, finished)
             .and_then(|()| disk.sync_directory())
             .map_err(|error| Kind::Unknown.because(error))?;
         Ok(last)
     }))
+}
+
+/// The service to restore as: the one that the backup has `recorded`, or else the one that was named. `--group` overrides both.
+fn restored_service<'a>(
+    arguments: &'a Arguments,
+    recorded: Option<&'a str>,
+) -> Result<Option<&'a str>, Problem> {
+    match (arguments.service(), recorded) {
+        _ if arguments.has_group() => Ok(None),
+        (Some(named), Some(recorded)) if named != recorded => {
+            let group = group_of(named);
+            let problem =
+                format!("the backup is of the service `{recorded}`, not of `{named}` (group {group})");
+            Err(Kind::Refused
+                .because(problem)
+                .remedy("correct --service; to rename the data, give --group instead"))
+        }
+        (named, recorded) => Ok(named.or(recorded)),
+    }
 }
 
 /// A command to take out of the log.
@@ -120,10 +144,12 @@ pub(super) fn recover(
     let findings = Findings::of(source, group, true)?;
     findings.fault().map_or(Ok(()), Err)?;
     let Some(replica) = findings.groups.get(&group).filter(|replica| replica.last.index > 0).cloned() else {
-        let problem = Kind::Refused.because(format_args!("the log has no entries of group {group}"));
-        return Err(
-            problem.remedy("choose a --group that `inspect` lists, or another node, or `restore` a backup")
-        );
+        let services = service::listing(&findings.log);
+        let problem =
+            Kind::Refused.because(format_args!("the log has no entries of group {group}{services}"));
+        return Err(problem.remedy(
+            "choose a --service or --group that `inspect` lists, or another node, or `restore` a backup",
+        ));
     };
     let metadata = sharded_metadata(&findings);
     if let Some(first) = metadata.filter(|first| (first + 1..first + SHARDED_GROUPS).contains(&group)) {
@@ -268,13 +294,13 @@ fn unchanged(log: &Log, group: u64, verified: &Replica) -> Result<Log, Problem> 
     }
 }
 
-struct Plan {
-    log: PathBuf,
-    group: u64,
-    node: NodeId,
-    last: EntryId,
-    effects: Vec<String>,
-    warnings: Vec<String>,
+pub(super) struct Plan {
+    pub(super) log: PathBuf,
+    pub(super) group: u64,
+    pub(super) node: NodeId,
+    pub(super) last: EntryId,
+    pub(super) effects: Vec<String>,
+    pub(super) warnings: Vec<String>,
 }
 
 impl Plan {
@@ -300,7 +326,7 @@ impl Plan {
         )
     }
 
-    fn confirm(
+    pub(super) fn confirm(
         self,
         yes: bool,
         findings: Option<Findings>,
@@ -335,7 +361,7 @@ impl Plan {
 }
 
 /// Unlike `Log::open`, this neither heeds nor removes the files that mark a restore.
-fn open(disk: &Directory) -> Result<Log, Problem> {
+pub(super) fn open(disk: &Directory) -> Result<Log, Problem> {
     // A log that heals must record its new cluster.
     let open =
         if disk.path().join("raft-identity").exists() { Log::with_disk_healing } else { Log::with_disk };

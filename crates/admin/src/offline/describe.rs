@@ -9,14 +9,17 @@ use serde_json::{Value, json};
 use super::backup::Backup;
 use super::directory::Findings;
 use super::problem::{Kind, Problem};
+use super::service;
 use super::store::Store;
 use crate::output::{Report, or_dash, printable, table};
 
-pub(super) fn backup(path: &Path, &Backup { last, instance, bytes }: &Backup) -> Report {
+pub(super) fn backup(path: &Path, backup: &Backup) -> Report {
+    let &Backup { last, instance, bytes, ref service } = backup;
+    let name = service.as_ref().map(|name| format!("\nservice: {name}\n")).unwrap_or_default();
     let row = [path.display().to_string(), or_dash(hex(instance)), last.to_string(), bytes.to_string()];
-    let backup = json!({ "path": path.to_string_lossy(), "instance": hex(instance), "last": entry(last), "bytes": bytes });
+    let backup = json!({ "path": path.to_string_lossy(), "instance": hex(instance), "last": entry(last), "bytes": bytes, "service": service });
     Report {
-        text: table(["BACKUP", "INSTANCE", "LAST", "BYTES"], [row]) + "\nok\n",
+        text: table(["BACKUP", "INSTANCE", "LAST", "BYTES"], [row]) + &name + "\nok\n",
         json: json!({ "result": "ok", "problems": [], "backup": backup }),
         status: 0,
     }
@@ -39,7 +42,10 @@ pub(super) fn directory(findings: &Findings, verify: bool) -> Report {
             [group.to_string(), id.to_string(), or_dash(Some(address)), role(*votes)]
         })
     });
+    let mut services = service::names(log);
+    services.retain(|group, _| groups.contains_key(group));
     let mut sections = vec![
+        section(["SERVICE", "GROUP"], services.iter().map(|(group, name)| [name.clone(), group.to_string()])),
         section(
             ["GROUP", "NODE", "INSTANCE", "TERM", "LAST", "SNAPSHOT", "ROLE", "NOTES"],
             groups.iter().map(group_row),
@@ -69,7 +75,7 @@ pub(super) fn directory(findings: &Findings, verify: bool) -> Report {
         set_aside.iter().map(|(path, bytes)| json!({ "path": path.to_string_lossy(), "bytes": bytes }));
     let json = json!({
         "result": result, "problems": Value::from_iter(problems.iter().map(Problem::json)), "warnings": warnings,
-        "log": log.to_string_lossy(), "groups": Value::from_iter(groups.iter().map(group_json)),
+        "log": log.to_string_lossy(), "groups": Value::from_iter(groups.iter().map(|group| group_json(group, services.get(group.0)))),
         "store": store.as_ref().map(store_json), "set_aside": Value::from_iter(set_aside),
     });
     Report { text: sections.join("\n"), json, status }
@@ -123,13 +129,13 @@ fn group_row((group, replica): (&u64, &Replica)) -> [String; 8] {
     ]
 }
 
-fn group_json((group, replica): (&u64, &Replica)) -> Value {
+fn group_json((group, replica): (&u64, &Replica), service: Option<&String>) -> Value {
     let members = replica.members.iter();
     let members = members.map(
         |(id, address, votes)| json!({ "id": id.to_string(), "address": address, "role": role(*votes) }),
     );
     json!({
-        "group": group, "node": replica.node.map(|node| node.to_string()), "instance": hex(replica.instance),
+        "group": group, "service": service, "node": replica.node.map(|node| node.to_string()), "instance": hex(replica.instance),
         "cluster": replica.name.map(|id| id.to_string()),
         "term": replica.term, "last": entry(replica.last), "snapshot": replica.snapshot.map(entry),
         "role": role(replica.is_voter), "quarantined": replica.is_quarantined, "rebuilding": replica.is_rebuilding,

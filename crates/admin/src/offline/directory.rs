@@ -178,7 +178,7 @@ fn snapshot_problem(group: u64, replica: &Replica) -> Option<Problem> {
     Some(Kind::Damaged.because(replica.snapshot_damage.as_ref()?).at(format_args!("group {group}")))
 }
 
-fn list(directory: &Path) -> Result<Vec<String>, Problem> {
+pub(super) fn list(directory: &Path) -> Result<Vec<String>, Problem> {
     let name = |entry: io::Result<fs::DirEntry>| Ok(entry?.file_name().to_string_lossy().into_owned());
     fs::read_dir(directory)
         .and_then(|entries| entries.map(name).collect())

@@ -1,0 +1,96 @@
+//! The commands for the services of `quorate::Cluster`.
+
+use quorate_raft::NodeId;
+
+use super::*;
+
+impl Data {
+    /// Writes `NAME.backup`, as a node of `quorate::Cluster` does.
+    async fn back_up_service(&self, name: &str) {
+        let kv = self.start_kv(&format!("source-{name}")).await;
+        kv.node().name_service(name);
+        kv.put("key", VALUE).await.unwrap();
+        kv.node().backup_to(self.path(&format!("{name}.backup"))).await.unwrap();
+        kv.shutdown().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_is_restored_under_its_own_name() {
+    let data = Data::empty();
+    data.back_up_service("orders").await;
+    assert_eq!(data.expect("inspect orders.backup", OK)["backup"]["service"], "orders");
+    let refusal = data.expect("restore orders.backup node/log --node 7 --yes --service users", REFUSED);
+    assert!(refusal["error"].as_str().unwrap().contains("`orders`"), "{refusal}");
+
+    data.expect("restore orders.backup node/log --node 7 --yes", DONE);
+    let group = &data.expect("inspect node", INSPECTED)["groups"][0];
+    assert_eq!(group["service"], "orders");
+    assert_eq!(group["group"], NodeId::from_name("orders").get());
+    let refusal = data.expect("recover node --yes", REFUSED);
+    assert!(refusal["error"].as_str().unwrap().contains("its services are `orders`"), "{refusal}");
+
+    data.expect("restore orders.backup plain --node 7 --yes --group 0", DONE);
+    assert_eq!(data.expect("inspect plain", INSPECTED)["groups"][0]["group"], 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_only_copy_of_a_service_is_deleted_only_by_force() {
+    let data = Data::empty();
+    for name in ["orders", "orders-2"] {
+        data.back_up_service(name).await;
+        data.expect(&format!("restore {name}.backup node/log --node 7 --yes"), DONE);
+    }
+    fs::write(data.path("node/orders.redb"), "").unwrap();
+    data.unchanged("node", || {
+        for (arguments, cause) in [
+            ("--yes", "its services are `orders`, `orders-2`"),
+            ("--yes --service order", "no data of `order`"),
+            ("--yes --service orders", "the only copy"),
+            ("--force --service orders", "not confirmed"),
+        ] {
+            let refusal = data.expect(&format!("delete-service node {arguments}"), REFUSED);
+            assert!(refusal["error"].as_str().unwrap().contains(cause), "{refusal}");
+        }
+    });
+    data.expect("delete-service node --service orders --force --yes", DONE);
+    assert!(!data.path("node/orders.redb").exists());
+    let groups = data.expect("inspect node", INSPECTED)["groups"].clone();
+    assert_eq!(groups.as_array().unwrap().len(), 1);
+    assert_eq!(groups[0]["service"], "orders-2");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_beside_other_voters_needs_no_force() {
+    let data = Data::empty();
+    let (network, group) = (MemoryNetwork::new(1.into()), NodeId::from_name("orders").get());
+    let mut nodes = Vec::new();
+    for id in 1..=2 {
+        let log = Log::open_healing(data.path(&format!("node-{id}/log"))).unwrap().group(group);
+        let config = Config::new(id).group(group).bootstrap([1, 2]);
+        let transport = Arc::new(network.join(NodeId::new(id)));
+        nodes.push(quorate_raft::Node::start(config, log, crate::Opaque, transport).await.unwrap());
+    }
+    for node in &nodes {
+        node.wait(|status| status.voter && status.durable > 0).await.unwrap();
+    }
+    for node in nodes {
+        node.shutdown().await;
+    }
+    data.expect("recover node-1 --service orders --yes", DONE);
+    data.expect("delete-service node-1 --service orders --yes", REFUSED);
+    data.expect("delete-service node-2 --service orders --yes", DONE);
+    assert!(Log::open_healing(data.path("node-2/log")).unwrap().groups().is_empty());
+}
+
+#[cfg(feature = "tls")]
+#[test]
+fn the_secret_is_read_from_the_file_that_a_nodes_environment_names() {
+    let (data, server) = (Data::empty(), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    fs::write(data.path("secret"), "too-short").unwrap();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-admin"));
+    command.env_clear().env("QUORATE_SECRET_FILE", data.path("secret"));
+    let output = command.args(["members", "--seed", &server.local_addr().unwrap().to_string()]).output();
+    let errors = String::from_utf8(output.unwrap().stderr).unwrap();
+    assert!(errors.contains("at least 32 characters"), "{errors}");
+}
