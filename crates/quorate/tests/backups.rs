@@ -78,10 +78,40 @@ async fn failing_uploads_neither_pile_up_nor_push_older_backups_out() {
     is_down.store(false, Ordering::Relaxed);
     until(JobEvent::Succeeded(2)).await;
     assert!(matches!(&names(directory.path())[..], [new] if *new > first && !new.ends_with(".pending")));
+}
 
+#[tokio::test(start_paused = true)]
+async fn a_cluster_that_starts_empty_keeps_the_backups_of_the_lost_data() {
+    let directory = tempfile::tempdir().unwrap();
+    let back_up_new_cluster = async || {
+        let cluster = stores(1).await;
+        let backups = Backups::new(directory.path(), INTERVAL).keep(1);
+        let mut events = cluster.node(0).schedule_backups(cluster.app(0), backups).unwrap().events();
+        soon(async { while events.next().await != Some(Ok(JobEvent::Succeeded(2))) {} }).await;
+        cluster.shutdown().await;
+        names(directory.path())
+    };
+    let before = back_up_new_cluster().await;
+    let after = back_up_new_cluster().await;
+    assert_eq!((before.len(), after.len()), (1, 2));
+    assert!(after.contains(&before[0]), "{before:?} is not in {after:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn bad_settings_and_a_second_schedule_are_refused() {
+    let cluster = stores(1).await;
+    let directory = tempfile::tempdir().unwrap();
+    let schedule = |backups: Backups| cluster.node(0).schedule_backups(cluster.app(0), backups);
+    let good = Backups::new(directory.path(), INTERVAL);
     for bad in
-        [Backups::new("", INTERVAL), Backups::new("b", Duration::ZERO), Backups::new("b", INTERVAL).keep(0)]
+        [Backups::new("", INTERVAL), Backups::new(directory.path(), Duration::ZERO), good.clone().keep(0)]
     {
-        assert!(matches!(cluster.node(0).schedule_backups(cluster.app(0), bad), Err(Error::Config(_))));
+        assert!(matches!(schedule(bad), Err(Error::Config(_))));
     }
+
+    let first = schedule(good.clone()).unwrap();
+    assert!(matches!(schedule(good.clone()), Err(Error::Config(_))));
+    first.shutdown().await;
+    schedule(good).unwrap();
+    cluster.shutdown().await;
 }

@@ -11,15 +11,16 @@ use std::time::{Duration, SystemTime};
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use quorate_core::InvalidConfig;
+use quorate_core::{ClusterId, InvalidConfig};
 use quorate_kv::lock::job::{Job, Run, Runner, TaskResult};
 use quorate_kv::{Kv, Op, Txn};
+use quorate_raft::client::Consistency;
 use quorate_raft::{Node, StateMachine};
 
 use self::folder::Folder;
 use super::error::BoxError;
 use super::handles::Handles;
-use super::{Cluster, Error};
+use super::{Cluster, Error, Handle};
 
 /// When and where [`Cluster::schedule_backups`] writes backups.
 #[derive(Clone)]
@@ -37,7 +38,7 @@ type Upload = Arc<dyn Fn(Backup) -> BoxFuture<'static, TaskResult> + Send + Sync
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Backup {
-    /// Its time in UTC and its cluster's ID, such as `20270103T160502.123Z-80c1f3a97b52e604`. Names sort by time.
+    /// Its time in UTC, its cluster's ID and its series, such as `20270103T160502.123Z-80c1f3a97b52e604-5d0c7a11`. Names sort by time.
     pub name: String,
     /// One file for each service, named `SERVICE.backup`. The paths are valid until the hook returns.
     pub files: Vec<PathBuf>,
@@ -94,23 +95,29 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// As for [`start_job`](Self::start_job).
+    /// As for [`start_job`](Self::start_job). [`Error::Config`] also if this node already has a schedule whose runner has not stopped.
     #[cfg_attr(docsrs, doc(cfg(feature = "kv-redb")))]
     pub fn schedule_backups(&self, store: &Kv, backups: Backups) -> Result<Runner, Error> {
         InvalidConfig::require(backups.keep > 0, "keep", backups.keep, "at least 1")?;
         let has_directory = !backups.directory.as_os_str().is_empty();
         InvalidConfig::require(has_directory, "directory", &backups.directory, "a path")?;
+        // Two schedules would compete for one lock, so one of them would never run.
+        let earlier = self.handles.lock().backups.clone();
+        let is_only = earlier.is_none_or(|runner| runner.health().is_err_and(|why| why.is_stopped()));
+        InvalidConfig::require(is_only, "backups", format_args!("a second schedule"), "one for each node")?;
+
         let interval = backups.interval;
         let task = Arc::new(BackupTask {
-            folder: Folder::new(backups.directory.clone(), self.config.cluster_id()?),
+            cluster: self.config.cluster_id()?,
             settings: backups,
-            store: store.clone(),
+            store: store.with_consistency(Consistency::Linearizable),
             handles: Arc::downgrade(&self.handles),
             adding: self.config.adding.clone(),
             removing: self.config.removing.clone(),
         });
         let runner =
             self.start_job(store, Job::every(JOB, interval, move |run| Arc::clone(&task).run(run)))?;
+        self.handles.lock().backups = Some(runner.clone());
         #[cfg(feature = "metrics")]
         gauges::spawn(self.node_id(), store, interval, self.lifecycle.clone());
         Ok(runner)
@@ -119,7 +126,7 @@ impl Cluster {
 
 struct BackupTask {
     settings: Backups,
-    folder: Folder,
+    cluster: ClusterId,
     store: Kv,
     /// It is weak, because the handles own the job.
     handles: Weak<Handles>,
@@ -129,8 +136,10 @@ struct BackupTask {
 
 impl BackupTask {
     async fn run(self: Arc<Self>, run: Run) -> TaskResult {
+        let series = self.series(&run).await?;
+        let folder = Folder::new(self.settings.directory.clone(), self.cluster, series);
         let started = now();
-        let mut draft = self.folder.begin(started).await?;
+        let mut draft = folder.begin(started).await?;
         let sources = self.handles.upgrade().ok_or(Error::Stopping)?.lock().backup_sources.clone();
         for (service, source) in sources {
             // Too few nodes may run a service that is being added or removed.
@@ -141,14 +150,30 @@ impl BackupTask {
             }
         }
         if let Some(upload) = &self.settings.upload {
-            let backup = self.folder.set_pending(&mut draft).await?;
+            let backup = folder.set_pending(&mut draft).await?;
             upload(backup).await.map_err(|error| format!("cannot upload the backup: {error}"))?;
         }
-        let path = self.folder.finish(draft, self.settings.keep).await?;
+        let path = folder.finish(draft, self.settings.keep).await?;
         tracing::info!(path = %path.display(), "wrote a backup");
         let record = Op::put(NEWEST_KEY, humantime::format_rfc3339_millis(started).to_string());
         self.store.txn(Txn::new().when(run.is_held()).then(record)).await?;
         Ok(())
+    }
+
+    /// Returns the random number that the backups of this store have in common, and chooses it for the first backup.
+    ///
+    /// A restore keeps the number. A cluster that starts empty under the old name gets a new one, so it deletes no backup of the lost data.
+    async fn series(&self, run: &Run) -> Result<u32, BoxError> {
+        let stored = self.store.get(SERIES_KEY).await?;
+        let parsed =
+            stored.and_then(|entry| u32::from_str_radix(std::str::from_utf8(&entry.value).ok()?, 16).ok());
+        if let Some(series) = parsed {
+            return Ok(series);
+        }
+        let series = getrandom::u32().map_err(|error| format!("cannot get a random number: {error}"))?;
+        let record = Op::put(SERIES_KEY, format!("{series:08x}"));
+        let recorded = self.store.txn(Txn::new().when(run.is_held()).then(record)).await?;
+        if recorded.succeeded { Ok(series) } else { Err("the job has passed to another node".into()) }
     }
 }
 
@@ -191,3 +216,5 @@ fn now() -> SystemTime {
 const JOB: &str = "quorate-backups";
 /// When the newest successful backup began, in the form of RFC 3339.
 const NEWEST_KEY: &str = "quorate/backups/newest";
+/// The series of this store's backups, in hexadecimal.
+const SERIES_KEY: &str = "quorate/backups/series";

@@ -65,6 +65,9 @@ pub(super) struct State {
     pub(super) stores: Vec<quorate_kv::Kv>,
     #[cfg(feature = "kv-redb")]
     pub(super) jobs: Vec<quorate_kv::lock::job::Runner>,
+    /// The job of the scheduled backups, which is also in `jobs`.
+    #[cfg(feature = "kv-redb")]
+    pub(super) backups: Option<quorate_kv::lock::job::Runner>,
     #[cfg(feature = "kv-redb")]
     pub(super) backup_sources: std::collections::BTreeMap<String, Arc<dyn Source>>,
 }

@@ -19,7 +19,8 @@ impl Cluster {
     /// Returns a future that completes when the application should drain: after SIGTERM and [`stop_delay`](super::Config::stop_delay),
     /// after SIGINT, or when the node stops for another reason. Pass it to your server's graceful shutdown.
     ///
-    /// From this call on, SIGTERM and SIGINT no longer end the process, so call [`run_until`](Self::run_until) or [`run`](Self::run) too.
+    /// From this call on, SIGTERM and SIGINT no longer end the process, so pass the server to [`run_until`](Self::run_until).
+    /// [`run`](Self::run) does not wait for the server, so it is only suitable after the server has ended.
     ///
     /// # Panics
     ///

@@ -1,7 +1,7 @@
 //! The directory of scheduled backups.
 //!
-//! A backup is the folder `TIME-CLUSTER`. Its name ends in `.partial` while it is written, and in `.pending` until it is uploaded.
-//! Anything else in the directory, such as another cluster's backups, is left alone.
+//! A backup is the folder `TIME-CLUSTER-SERIES`. Its name ends in `.partial` while it is written, and in `.pending` until it is uploaded.
+//! Anything else in the directory, such as the backups of another cluster or series, is left alone.
 
 use std::fs::{self, File};
 use std::io;
@@ -17,8 +17,8 @@ use crate::cluster::node::blocking;
 #[derive(Clone)]
 pub(super) struct Folder {
     directory: PathBuf,
-    /// What follows the time in the name of each of this cluster's backups.
-    cluster: String,
+    /// What follows the time in the name of each backup of this series.
+    suffix: String,
 }
 
 /// A backup that does not count yet.
@@ -38,15 +38,15 @@ impl Draft {
 }
 
 impl Folder {
-    pub(super) fn new(directory: PathBuf, cluster: ClusterId) -> Self {
-        Self { directory, cluster: format!("-{cluster}") }
+    pub(super) fn new(directory: PathBuf, cluster: ClusterId, series: u32) -> Self {
+        Self { directory, suffix: format!("-{cluster}-{series:08x}") }
     }
 
     /// Deletes what an interrupted run has left, and creates the folder of a new backup.
     pub(super) async fn begin(&self, time: SystemTime) -> Result<Draft, BoxError> {
         // Some file systems allow no colon.
         let time = humantime::format_rfc3339_millis(time).to_string().replace(['-', ':'], "");
-        let name = format!("{time}{}", self.cluster);
+        let name = format!("{time}{}", self.suffix);
         self.on_disk(move |folder| {
             fs::create_dir_all(&folder.directory)?;
             folder.delete(&folder.list(PARTIAL)?)?;
@@ -85,9 +85,9 @@ impl Folder {
         .await
     }
 
-    /// The names of this cluster's backups that end in `stage`, oldest first.
+    /// The names of the backups of this series that end in `stage`, oldest first.
     fn list(&self, stage: &str) -> io::Result<Vec<String>> {
-        let ending = format!("{}{stage}", self.cluster);
+        let ending = format!("{}{stage}", self.suffix);
         let mut names = Vec::new();
         for entry in self.directory.read_dir()? {
             let name = entry?.file_name().to_string_lossy().into_owned();
