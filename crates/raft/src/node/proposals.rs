@@ -172,7 +172,7 @@ impl AnyNode {
     }
 }
 
-async fn answer(pending: Result<Pending, ProposeError>) -> Answer<Slot> {
+pub(super) async fn answer(pending: Result<Pending, ProposeError>) -> Answer<Slot> {
     pending?.await.unwrap_or(Err(ProposeError::Stopped))
 }
 

@@ -6,6 +6,7 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures_util::future::{BoxFuture, FutureExt, Shared};
 use tokio::time::Instant;
 
 use super::AnyNode;
@@ -15,40 +16,71 @@ use crate::types::session_id::SessionId;
 
 pub(super) struct ReadClock {
     lag_max: Duration,
-    /// When this node proposed the latest entry that has advanced the clock. That entry's stamp is no older.
-    advanced: Mutex<Option<Instant>>,
+    latest: Mutex<Option<Tick>>,
 }
+
+/// An entry that advances the clock. Concurrent reads share it.
+struct Tick {
+    /// The entry's stamp is no older than this.
+    proposed: Instant,
+    applied: Applied,
+}
+
+/// Each waiting read polls the result itself, so a read that is dropped or paused holds up no other.
+type Applied = Shared<BoxFuture<'static, Result<(), ReadError>>>;
 
 impl ReadClock {
     pub(super) fn new(lag_max: Duration) -> Self {
-        Self { lag_max, advanced: Mutex::new(None) }
+        Self { lag_max, latest: Mutex::new(None) }
     }
 
     /// Whether a read that starts now sees a recent enough time.
     pub(super) fn is_current(&self) -> bool {
-        self.lock().is_some_and(|advanced| advanced.elapsed() <= self.lag_max)
+        let has_succeeded = |tick: &Tick| matches!(tick.applied.peek(), Some(Ok(())));
+        self.lock().as_ref().is_some_and(|tick| self.is_recent(tick) && has_succeeded(tick))
     }
 
-    fn lock(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.advanced.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Joins the latest entry if it is recent and has not failed. Otherwise it calls `propose` for a new one.
+    fn join_or(&self, propose: impl FnOnce() -> Applied) -> Applied {
+        let mut latest = self.lock();
+        let has_failed = |tick: &Tick| matches!(tick.applied.peek(), Some(Err(_)));
+        if let Some(tick) = latest.as_ref().filter(|tick| self.is_recent(tick) && !has_failed(tick)) {
+            return tick.applied.clone();
+        }
+        let proposed = Instant::now();
+        let applied = propose();
+        *latest = Some(Tick { proposed, applied: applied.clone() });
+        applied
+    }
+
+    fn is_recent(&self, tick: &Tick) -> bool {
+        tick.proposed.elapsed() <= self.lag_max
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<Tick>> {
+        self.latest.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl AnyNode {
     /// Returns once this node has applied an entry with the leader's current time.
     pub(super) async fn advance_clock(&self) -> Result<(), ReadError> {
-        let proposed = Instant::now();
+        self.read_clock.join_or(|| self.propose_tick()).await
+    }
+
+    fn propose_tick(&self) -> Applied {
         // Closing a session that does not exist changes only the clocks, and each release of format 2 can apply it.
-        match self.propose_without_command(Proposal::CloseSession(SessionId::from(0))).await {
-            // Format 1 has no stamps.
-            Ok(()) | Err(ProposeError::Unsupported(_)) => {}
-            Err(ProposeError::Overloaded(_)) => return Err(ReadError::Overloaded),
-            Err(ProposeError::Quarantined) => return Err(ReadError::Quarantined),
-            Err(ProposeError::NotRunning | ProposeError::Stopped) => return Err(ReadError::Stopped),
-            Err(_) => return Err(ReadError::TimedOut),
-        }
-        let mut advanced = self.read_clock.lock();
-        *advanced = advanced.max(Some(proposed));
-        Ok(())
+        let pending = self.enqueue(Proposal::CloseSession(SessionId::from(0)).into(), None);
+        let applied = async move {
+            match super::proposals::answer(pending).await {
+                // Format 1 has no stamps.
+                Ok(_) | Err(ProposeError::Unsupported(_)) => Ok(()),
+                Err(ProposeError::Overloaded(_)) => Err(ReadError::Overloaded),
+                Err(ProposeError::Quarantined) => Err(ReadError::Quarantined),
+                Err(ProposeError::NotRunning | ProposeError::Stopped) => Err(ReadError::Stopped),
+                Err(_) => Err(ReadError::TimedOut),
+            }
+        };
+        applied.boxed().shared()
     }
 }

@@ -100,6 +100,17 @@ async fn a_read_in_an_idle_cluster_sees_the_leaders_time_which_does_not_go_back(
 }
 
 #[tokio::test(start_paused = true)]
+async fn concurrent_reads_of_the_time_share_one_entry() {
+    let group = Group::new(|config| start_at(config, 50), |_| Clock).await;
+    pass(60).await;
+    let last = group[1].status().last.index;
+    let reads = (0..100).map(|_| group[2].read_with_context(|_, context| context.time()));
+    futures_util::future::try_join_all(reads).await.unwrap();
+    pass(1).await;
+    assert_eq!(group[1].status().last.index, last + 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_operator_resets_a_time_from_the_future() {
     let mut group = Group::new(|config| start_at(config, 51), |_| Clock).await;
     assert_eq!(time(&group, 1).await.0, 51);
