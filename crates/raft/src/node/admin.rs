@@ -2,6 +2,7 @@
 
 use quorate_core::{NodeId, Outcome};
 use quorate_driver::Error as DriverError;
+use tokio::sync::broadcast::error::TryRecvError;
 use tokio::sync::{broadcast, oneshot};
 
 use super::{AnyNode, Node};
@@ -259,10 +260,20 @@ impl AnyNode {
     }
 
     pub(crate) async fn keep_replica(&self) -> Result<Members, AdminError> {
+        let mut events = self.events();
         if self.status().availability == Availability::Quarantined {
             return Err(AdminError::Quarantined);
         }
         self.transfer_leadership(self.id()).await?;
+        // The transfer waits for a call on another node, which may have replaced the state that this call was to keep.
+        loop {
+            match events.try_recv() {
+                Ok(Event::Quarantined { .. } | Event::Rebuilt) => return Err(AdminError::Quarantined),
+                Ok(_) => {}
+                Err(TryRecvError::Lagged(_)) => return Err(AdminError::Interrupted),
+                Err(TryRecvError::Empty | TryRecvError::Closed) => break,
+            }
+        }
         self.admin(AdminRequest::KeepReplica).await
     }
 

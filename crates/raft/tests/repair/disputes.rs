@@ -114,6 +114,21 @@ fn a_member_that_was_down_is_backed_up_and_rebuilt_when_it_returns() {
 }
 
 #[test]
+fn a_member_that_is_too_far_behind_to_be_compared_is_backed_up_too() {
+    case(quarantining, async |cluster| {
+        dispute(cluster).await;
+        node(cluster, 3).snapshot().await.unwrap();
+        kill(cluster, 3);
+        write(cluster, 1, 31..90).await;
+        cluster.start(3).await.unwrap();
+        sleep(10 * SECOND).await;
+        node(cluster, 2).keep_replica().await.unwrap();
+        assert_eq!(held_mark(cluster, 3).await, mark(2));
+        assert_eq!(backups(cluster, 3), [mark(3)]);
+    });
+}
+
+#[test]
 fn no_replica_is_rebuilt_unless_all_have_a_backup() {
     case(quarantining, async |cluster| {
         dispute(cluster).await;
@@ -162,7 +177,7 @@ fn of_two_calls_on_different_nodes_one_state_is_kept() {
         let results = tokio::join!(nodes[0].keep_replica(), nodes[1].keep_replica());
         until(cluster, "sound", is_sound).await;
         let kept = held_mark(cluster, 1).await;
-        // The later call fails, or finds that all replicas have one state.
+        assert_ne!(results.0.is_ok(), results.1.is_ok(), "{results:?}");
         let is_chosen = (kept == mark(2) && results.0.is_ok()) || (kept == mark(3) && results.1.is_ok());
         assert!(is_chosen, "{kept}: {results:?}");
         for id in 1..=3 {

@@ -2,7 +2,7 @@
 //!
 //! The leader repeats rounds of digests, and each round decides the next step:
 //!
-//! 1. Each replica that differs writes a backup, and goes on serving.
+//! 1. Each replica that differs writes a backup, and goes on serving. So does one that is too far behind to be compared.
 //! 2. Once all of them have one, they enter quarantine together. The chosen state is then the only one from which a node can
 //!    be rebuilt. Quarantine survives a restart, so a crash or an election no longer changes the result.
 //! 3. The resolution ends with a round in which all reachable replicas have the leader's digest.
@@ -80,20 +80,17 @@ impl Resolution {
         }
         let Some(own) = round.digest_of(state.node()) else { return };
         let mut differing = Vec::new();
-        let mut has_all_digests = true;
+        let mut unknown = Vec::new();
         let mut result = Ok(());
         for node in reachable_peers(state) {
             match self.compare(round, node, own) {
                 Finding::Same => {}
-                Finding::Unknown => has_all_digests = false,
+                Finding::Unknown => unknown.push(node),
                 Finding::Differs => differing.push(node),
                 Finding::DiffersAgain => result = Err(AdminError::DiffersAgain(node)),
             }
         }
-        if differing.iter().any(|node| !self.backed_up.contains(node)) {
-            for node in differing {
-                state.send_control(node, Control::Dispute(Dispute::BackUp(self.number)));
-            }
+        if !self.secure_states(state, &differing, &unknown) {
             return;
         }
         // The operator's choice stands in for a majority, so the leader may send its snapshot.
@@ -104,9 +101,35 @@ impl Resolution {
             state.send_control(node, Control::Dispute(Dispute::Rebuild(round.index)));
         }
         // A failure waits for the other rebuilds too, which the new dispute would hold up.
-        if differing.is_empty() && has_all_digests {
+        if differing.is_empty() && unknown.is_empty() {
             self.result = Some(result);
         }
+    }
+
+    /// Asks for the missing backups. Returns whether each state that could be replaced has one.
+    fn secure_states(&self, state: &mut State, differing: &[NodeId], unknown: &[NodeId]) -> bool {
+        let mut at_risk = differing.to_vec();
+        let mut awaits_digest = false;
+        for &node in unknown {
+            let Some(peer) = state.leadership().and_then(|leadership| leadership.peer(node)) else {
+                continue;
+            };
+            if self.quarantined.contains_key(&node) || peer.is_being_rebuilt() {
+                continue;
+            }
+            if peer.receives_snapshot() {
+                // It can give no digest before the leader's snapshot has replaced its state.
+                at_risk.push(node);
+            } else if !self.has_ordered_rebuild && !self.backed_up.contains(&node) {
+                // The rebuilt replicas would form a majority against it.
+                awaits_digest = true;
+            }
+        }
+        at_risk.retain(|node| !self.backed_up.contains(node));
+        for &node in &at_risk {
+            state.send_control(node, Control::Dispute(Dispute::BackUp(self.number)));
+        }
+        at_risk.is_empty() && !awaits_digest
     }
 
     fn compare(&self, round: &Round, node: NodeId, own: Digest) -> Finding {
@@ -255,6 +278,11 @@ impl Engine {
             // One backup is written at a time.
             Some(RequestedBackup { has_succeeded: None, .. }) => {}
             Some(backup) if backup.number == number => self.report_backup(),
+            // A node that has applied no entry has no state to lose.
+            _ if self.applying.dispatched() == 0 => {
+                self.verification.backup = Some(RequestedBackup { number, has_succeeded: Some(true) });
+                self.report_backup();
+            }
             _ => {
                 self.verification.backup = Some(RequestedBackup { number, has_succeeded: None });
                 self.state.outbox.push(Task::BackUpState);

@@ -127,8 +127,10 @@ pub enum AdminError {
          `divergence_check_interval` and format 2.1"
     )]
     NotCompared,
-    /// The replica that was to be kept is quarantined.
-    #[error("not done: this node is quarantined, so its state cannot be kept; choose another replica")]
+    /// The replica that was to be kept is quarantined, or was rebuilt while the call waited for the leadership.
+    #[error(
+        "not done: this node is quarantined or was just rebuilt, so its state cannot be kept; choose another replica"
+    )]
     Quarantined,
     /// This member could not back up its state, so no replica was rebuilt.
     #[error("not done: node {0} could not back up its state, so no replica was rebuilt; its log says why")]
