@@ -1,12 +1,13 @@
 //! Publishes in transactions that have a single snapshot.
 
 use futures_util::future::{join_all, try_join_all};
+use quorate_postgres::Postgres;
 use quorate_postgres::messaging::settings::TopicConfig;
 use quorate_postgres::messaging::{Error, Message, Queue, Topic};
 use sqlx::{PgConnection, PgPool, Transaction};
 
 use crate::load::reads_so_far;
-use crate::{count, execute, start, until};
+use crate::{config, count, execute, start, until};
 
 const NO_CREDIT: &str = "SELECT setval('quorate.credit_1', 0)";
 
@@ -127,4 +128,19 @@ async fn a_snapshot_that_has_published_before_gives_a_full_queue_no_credit() {
     }
     postgres.commit(old).await.unwrap();
     assert!(matches!(queue.send(1).await, Err(Error::Full { .. })));
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn room_in_one_schema_does_not_count_in_another() {
+    let (_server, pool, postgres) = start().await;
+    let other = Postgres::open_with(&pool, config(|it| it.schema = "other".into())).await.unwrap();
+    let large = Queue::<u32>::open(postgres.broker(), "jobs").await.unwrap();
+    let full = Queue::<u32>::open_with(other.broker(), "jobs", limited(1), Default::default()).await.unwrap();
+    full.send(1).await.unwrap();
+    execute(&pool, NO_CREDIT).await;
+    let mut transaction = serializable(&pool).await;
+    postgres.publish(&mut transaction, large.topic(), Message::new(1)).await.unwrap();
+    let refused = other.publish(&mut transaction, full.topic(), Message::new(2)).await;
+    assert!(matches!(refused, Err(Error::Full { .. })), "{refused:?}");
 }

@@ -20,12 +20,14 @@ DECLARE
   credit regclass := 'credit_' || topic_id;
   cost integer := (SELECT greatest(count(*), sum(size) / 1024 + 1) FROM unnest(sizes) size);
   has_shared_credit boolean := (SELECT min(nextval(credit)) FROM generate_series(1, cost)) >= 0;
+  -- Topic IDs repeat in each schema, and all schemas share the setting.
+  credit_key text := credit::oid::text;
   private_credits jsonb := coalesce(nullif(current_setting('quorate.private_credit', true), ''), '{}');
-  private_credit bigint := coalesce((private_credits ->> topic_id::text)::bigint, 0) - cost;
+  private_credit bigint := coalesce((private_credits ->> credit_key)::bigint, 0) - cost;
   has_credit boolean := has_shared_credit OR private_credit >= 0;
   is_serializable boolean := current_setting('transaction_isolation') = 'serializable';
   -- After the transaction's first publish, its own messages hide how far its snapshot is behind.
-  renews_from_snapshot boolean := has_one_snapshot() AND NOT has_credit AND NOT private_credits ? topic_id::text;
+  renews_from_snapshot boolean := has_one_snapshot() AND NOT has_credit AND NOT private_credits ? credit_key;
   last_seen bigint;
   unseen numeric;
   is_at_limit boolean;
@@ -140,8 +142,8 @@ BEGIN
       PERFORM setval(credit, room - private_credit);
     END IF;
   END IF;
-  IF has_one_snapshot() OR private_credit > 0 OR private_credits ? topic_id::text THEN
-    PERFORM set_config('quorate.private_credit', (private_credits || jsonb_build_object(topic_id, private_credit))::text, true);
+  IF has_one_snapshot() OR private_credit > 0 OR private_credits ? credit_key THEN
+    PERFORM set_config('quorate.private_credit', (private_credits || jsonb_build_object(credit_key, private_credit))::text, true);
   END IF;
   PERFORM confirm() WHERE 0 > ANY (seqs);
   PERFORM pg_notify(channel, topic_id::text) WHERE channel IS NOT NULL AND 0 < ANY (seqs);
