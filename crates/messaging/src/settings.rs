@@ -97,8 +97,9 @@ pub struct GroupConfig {
     /// The longest delay after a failure: up to 10 years. Default: 1 minute.
     pub backoff_max: Duration,
     /// The most messages that are leased at once: 1 to 1 million. At the limit, the group delivers no others.
-    /// Messages that are delayed or wait for a retry do not count. On JetStream, the group can exceed the limit
-    /// once it has had such messages. Default: 10,000.
+    /// Messages that are delayed or wait for a retry do not count. On JetStream, a retry counts unless its delay
+    /// exceeds `visibility_timeout`, and the group can exceed the limit once it has had messages that do not count.
+    /// Default: 10,000.
     pub pending_max: u32,
     /// The capacity of the dead-letter queue: at least 1. While it is full, failed messages stay in the group,
     /// and the embedded broker delivers no new ones once `pending_max` are unfinished. Default: 100,000.

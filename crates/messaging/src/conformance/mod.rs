@@ -48,7 +48,7 @@ impl Suite {
     ///
     /// A revision gains no checks in later releases. Revision 2 adds those of the optional methods, of restarts, and of
     /// messages that stay unacknowledged for long. Revision 3 adds that a delayed message does not fill a topic.
-    /// Revision 4 adds that messages which wait for a retry do not count towards `pending_max`.
+    /// Revision 4 adds that messages which wait an hour for a retry do not count towards `pending_max`.
     ///
     /// # Errors
     /// [`Error::Invalid`] unless `revision` is 1 to 4, or those of [`Broker::create_topic`].

@@ -69,8 +69,9 @@ async fn fail(group: &RemoteGroup, lease: &Lease, delay: Option<Duration>, reaso
     if message.attempt < config.deliveries_max {
         let delay = config.retry_delay(delay, message.sequence, message.attempt);
         nack(group, lease, delay).await?;
-        // The nack has taken effect, so a failure of this is not the caller's.
-        if !delay.is_zero() {
+        // A raised limit also admits more leases, so a retry keeps its place for as long as a lease could.
+        if delay > config.visibility_timeout {
+            // The nack has taken effect, so a failure of this is not the caller's.
             if let Err(error) = group.fit_limit(Waiting::More).await {
                 tracing::warn!(%error, "cannot raise the consumer's limit; retries count towards `pending_max`");
             }

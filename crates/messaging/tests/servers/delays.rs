@@ -80,15 +80,33 @@ async fn the_pending_limit_returns_after_the_delayed_jobs() {
 
 #[tokio::test]
 #[ignore = "needs nats-server"]
-async fn the_pending_limit_returns_after_the_retries() {
+async fn a_retry_with_the_default_backoff_keeps_the_pending_limit() {
     let cluster = NatsCluster::start(1).await;
     let queue = queue(&cluster, 2).await;
+    try_join_all((0..6).map(|body| queue.send(body))).await.unwrap();
+    let mut consumer = queue.consumer();
+    let _held = soon(consumer.receive()).await.unwrap();
+    soon(consumer.receive()).await.unwrap().nack().await.unwrap();
+    let _second = soon(consumer.receive()).await.unwrap();
+    assert!(timeout(SECOND, consumer.receive()).await.is_err());
+}
+
+#[tokio::test]
+#[ignore = "needs nats-server"]
+async fn the_pending_limit_returns_after_the_retries() {
+    let cluster = NatsCluster::start(1).await;
+    let config = with(|config: &mut GroupConfig| {
+        config.pending_max = 2;
+        config.visibility_timeout = 5 * SECOND;
+    });
+    let broker = cluster.broker_at(0, patient()).await;
+    let queue = Queue::<u32>::open_with(broker, "jobs", TopicConfig::default(), config).await.unwrap();
     try_join_all((0..6).map(|body| queue.send(body))).await.unwrap();
     let mut consumer = queue.consumer();
     for _ in 0..12 {
         let delivery = soon(consumer.receive()).await.unwrap();
         match delivery.attempt {
-            1 => delivery.nack_after(SECOND).await.unwrap(),
+            1 => delivery.nack_after(6 * SECOND).await.unwrap(),
             _ => delivery.ack().await.unwrap(),
         }
     }
