@@ -267,7 +267,7 @@ async fn keep_replica(client: &Client<Opaque>, node: NodeId, named: &[PartitionI
         rows.push([range.to_string(), error.clone().unwrap_or_else(|| "ok".to_owned())]);
         objects.push(json!({ "id": range.to_string(), "error": error }));
     }
-    let mut text = table(["RANGE", "RESULT"], rows.into_iter());
+    let mut text = table(["RANGE", "RESULT"], rows);
     if !elsewhere.is_empty() {
         text += &format!("\nstill disputed, without a replica on node {node}: {}\n", elsewhere.join(", "));
     }

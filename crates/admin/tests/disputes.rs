@@ -83,7 +83,8 @@ async fn health_reports_a_dispute_and_keep_replica_ends_it() {
         let files = std::fs::read_dir(directory.path().join(id.to_string())).unwrap();
         let paths = files.map(|file| file.unwrap().path());
         let backups = paths.filter(|path| path.extension().is_some_and(|extension| extension == "backup"));
-        assert_eq!(backups.map(|path| Backup::load(path).unwrap()).count(), usize::from(id != 2));
+        let loaded = Vec::from_iter(backups.map(|path| Backup::load(path).unwrap()));
+        assert_eq!(loaded.len(), usize::from(id != 2));
     }
     let health: Value = serde_json::from_str(&run("health --json").await.1).unwrap();
     assert_eq!((&health["healthy"], &health["disputed"]), (&true.into(), &false.into()), "{health}");
