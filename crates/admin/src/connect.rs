@@ -56,7 +56,12 @@ fn endpoint(
     let file = tls.secret_file.clone().or(mounted.map(std::path::PathBuf::from));
     let secret = match (&file, env::var("QUORATE_SECRET")) {
         (Some(path), _) => std::fs::read_to_string(path).map_err(|error| {
-            format!("cannot read the secret in {} as UTF-8 text: {error}", path.display())
+            // The variable may have the secret itself by mistake, so its value is not shown.
+            let source = match &tls.secret_file {
+                Some(path) => path.display().to_string(),
+                None => "the file that QUORATE_SECRET_FILE names".to_owned(),
+            };
+            format!("cannot read the secret in {source} as UTF-8 text: {error}")
         })?,
         (None, Err(VarError::NotPresent)) => return Ok(Endpoint::client(cluster)?),
         (None, secret) => secret.map_err(|_| "QUORATE_SECRET is not UTF-8 text")?,

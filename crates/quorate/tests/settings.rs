@@ -36,6 +36,10 @@ fn a_config_file_names_the_files_of_its_secrets() {
     assert_eq!((&*config.secret, config.client_secret.as_deref()), (SECRET, Some(CLIENT_SECRET)));
     assert!(matches!(load("secret_file = 'missing'"), Err(Error::File { .. })));
     assert!(matches!(load("secret_file = 'nodes'\nsecret = 'other'"), Err(Error::Config(_))));
+
+    let misplaced = load(&format!("client_secret_file = '{CLIENT_SECRET}'")).unwrap_err();
+    let text = format!("{misplaced} {misplaced:?}");
+    assert!(text.contains("`client_secret_file`") && !text.contains(CLIENT_SECRET), "{text}");
 }
 
 #[tokio::test]

@@ -44,6 +44,10 @@ pub(super) fn delete(path: &Path, service: Option<&str>, force: bool, yes: bool)
         Kind::Refused.because(format_args!("{problem}{}", listing(&log))).remedy("name one with --service")
     };
     let service = service.ok_or_else(|| refuse("no service was named"))?;
+    // A name such as `users.quorum` would match the files of the service `users`.
+    if service.contains('.') {
+        return Err(refuse("a service's name has no dot"));
+    }
     let group = group_of(service);
     let replica = findings.groups.get(&group);
     let mut files = list(&directory)?;
@@ -52,7 +56,8 @@ pub(super) fn delete(path: &Path, service: Option<&str>, force: bool, yes: bool)
         return Err(refuse(&format!("this node has no data of `{service}`")));
     }
 
-    let is_kind = |kind: &str| files.contains(&format!("{service}.{kind}{JOINED}"));
+    // A leaderless store that was just restored has its file, but no marker yet.
+    let is_kind = |kind: &str| files.iter().any(|file| file.starts_with(&format!("{service}.{kind}.")));
     if is_kind("sharded") {
         let problem = Kind::Refused.because(format_args!("`{service}` is a sharded service"));
         return Err(problem.remedy("replace each node's directory in turn"));

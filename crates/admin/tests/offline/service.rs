@@ -61,6 +61,22 @@ async fn the_only_copy_of_a_service_is_deleted_only_by_force() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_leaderless_store_is_deleted_only_by_force() {
+    let data = Data::empty();
+    data.back_up_service("orders").await;
+    data.expect("restore orders.backup node/log --node 7 --yes", DONE);
+    fs::write(data.path("node/users.quorum.redb"), "").unwrap();
+    data.unchanged("node", || {
+        for (service, cause) in [("users", "leaderless"), ("users.quorum", "no dot")] {
+            let refusal = data.expect(&format!("delete-service node --yes --service {service}"), REFUSED);
+            assert!(refusal["error"].as_str().unwrap().contains(cause), "{refusal}");
+        }
+    });
+    data.expect("delete-service node --service users --force --yes", DONE);
+    assert!(!data.path("node/users.quorum.redb").exists());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_copy_beside_other_voters_needs_no_force() {
     let data = Data::empty();
     let (network, group) = (MemoryNetwork::new(1.into()), NodeId::from_name("orders").get());
@@ -93,4 +109,9 @@ fn the_secret_is_read_from_the_file_that_a_nodes_environment_names() {
     let output = command.args(["members", "--seed", &server.local_addr().unwrap().to_string()]).output();
     let errors = String::from_utf8(output.unwrap().stderr).unwrap();
     assert!(errors.contains("at least 32 characters"), "{errors}");
+
+    let misplaced = "0f".repeat(32);
+    let output = command.env("QUORATE_SECRET_FILE", &misplaced).output();
+    let errors = String::from_utf8(output.unwrap().stderr).unwrap();
+    assert!(errors.contains("QUORATE_SECRET_FILE") && !errors.contains(&misplaced), "{errors}");
 }

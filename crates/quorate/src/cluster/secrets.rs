@@ -2,13 +2,24 @@
 
 use std::path::Path;
 
+use quorate_core::InvalidConfig;
+
 use super::settings::read_text;
 use super::{Config, Error};
 
-/// Reads a mounted secret. Several secrets may be on separate lines.
-pub(super) fn read(path: &Path) -> Result<String, Error> {
-    let failed = |source| Error::File { path: path.to_owned(), source };
-    let text = read_text(path).map_err(failed)?;
+/// Reads the secret of `field` from the file `name`, which starts at `folder`. Several secrets may be on separate lines.
+pub(super) fn read(field: &str, folder: &Path, name: &str) -> Result<String, Error> {
+    let path = folder.join(name);
+    // `Error::File` shows the name, which may be the secret itself in the wrong setting.
+    let may_be_secret = name.len() >= SECRET_BYTES_MIN && !is_path(name) && !path.exists();
+    if may_be_secret {
+        let allowed = "the path of a file, and not the secret itself";
+        return Err(
+            InvalidConfig::new(format!("{field}_file"), format_args!("no existing file"), allowed).into()
+        );
+    }
+    let failed = |source| Error::File { path: path.clone(), source };
+    let text = read_text(&path).map_err(failed)?;
     if words(&text).next().is_none() {
         return Err(failed("the file of a secret must not be empty".into()));
     }
@@ -55,6 +66,8 @@ fn is_placeholder(secret: &str) -> bool {
         || enclosed("$", "").is_some_and(|name| is_name(name) && name.contains('_'))
 }
 
+/// The length of the shortest secret that a node accepts.
+const SECRET_BYTES_MIN: usize = 32;
 const GUESSABLE_SECRET: &str = "`secret` is a path or an unexpanded variable, which others can guess, so no new cluster forms \
                                 with it; set a random secret, or name its file in QUORATE_SECRET_FILE";
 const GUESSABLE_CLIENT_SECRET: &str = "`client_secret` is a path or an unexpanded variable, which others can guess, so no new \

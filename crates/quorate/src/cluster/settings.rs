@@ -175,7 +175,7 @@ fn with_secret_files(mut table: Table, folder: &Path) -> Result<Table, Error> {
         if table.get(field).is_some_and(|direct| direct.as_str() != Some("")) {
             return Err(invalid(format!("none beside `{field}`")).into());
         }
-        table.insert(field.to_owned(), secrets::read(&folder.join(path))?.into());
+        table.insert(field.to_owned(), secrets::read(field, folder, path)?.into());
     }
     Ok(table)
 }

@@ -43,7 +43,7 @@ impl Variables {
         }
         match self.text(&format!("{name}{FILE_SUFFIX}"), field)? {
             "" => Ok(String::new()),
-            path => secrets::read(Path::new(path)),
+            path => secrets::read(field, Path::new(""), path),
         }
     }
 
