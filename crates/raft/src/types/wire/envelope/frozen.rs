@@ -274,7 +274,9 @@ const _: fn(Control) = |control| match control {
     | Control::Digest(..)
     | Control::Diverged(..)
     | Control::SnapshotWindow(_)
-    | Control::Duplicate(_) => {}
+    | Control::Duplicate(_)
+    | Control::Vocabulary { .. }
+    | Control::PartlyForwarded { .. } => {}
     Control::Repair(repair) => match repair {
         Repair::Contradicted(_)
         | Repair::Quarantined(_)
