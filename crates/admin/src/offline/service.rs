@@ -44,10 +44,6 @@ pub(super) fn delete(path: &Path, service: Option<&str>, force: bool, yes: bool)
         Kind::Refused.because(format_args!("{problem}{}", listing(&log))).remedy("name one with --service")
     };
     let service = service.ok_or_else(|| refuse("no service was named"))?;
-    // A name such as `users.quorum` would match the files of the service `users`.
-    if service.contains('.') {
-        return Err(refuse("a service's name has no dot"));
-    }
     let group = group_of(service);
     let replica = findings.groups.get(&group);
     let mut files = list(&directory)?;

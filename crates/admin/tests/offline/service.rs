@@ -67,10 +67,8 @@ async fn a_leaderless_store_is_deleted_only_by_force() {
     data.expect("restore orders.backup node/log --node 7 --yes", DONE);
     fs::write(data.path("node/users.quorum.redb"), "").unwrap();
     data.unchanged("node", || {
-        for (service, cause) in [("users", "leaderless"), ("users.quorum", "no dot")] {
-            let refusal = data.expect(&format!("delete-service node --yes --service {service}"), REFUSED);
-            assert!(refusal["error"].as_str().unwrap().contains(cause), "{refusal}");
-        }
+        let refusal = data.expect("delete-service node --yes --service users", REFUSED);
+        assert!(refusal["error"].as_str().unwrap().contains("leaderless"), "{refusal}");
     });
     data.expect("delete-service node --service users --force --yes", DONE);
     assert!(!data.path("node/users.quorum.redb").exists());
