@@ -9,12 +9,12 @@ pub use quorate_storage::{Key, KeyspaceId, MergeFn};
 pub use crate::operation::{Conflict, Context};
 #[cfg(feature = "scan")]
 pub use crate::store::Page;
-#[cfg(feature = "typed")]
-pub use crate::store::{Merge, Typed};
 #[cfg(feature = "driver")]
 pub use crate::store::{Causal, LastWriter, Register, Siblings};
 #[cfg(all(feature = "driver", feature = "consensus"))]
 pub use crate::store::{Changed, Consensus};
+#[cfg(feature = "typed")]
+pub use crate::store::{Merge, Typed};
 
 /// The consistency mode of a keyspace, which cannot change.
 ///
