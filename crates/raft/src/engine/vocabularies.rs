@@ -205,16 +205,30 @@ fn misfit(command: &[u8], proposer: &Vocabulary, member: &Vocabulary, version: u
     // Otherwise the member has added the field.
     let has_removed =
         |field: &String| is_newer || (proposer.version == member.version && proposer.removed.contains(field));
+    // A vocabulary lists a field under each of its aliases, but a declaration or a skip names only one of them.
+    let is_optional = |field: &String| {
+        let mut aliases = aliases(&member.shapes, field);
+        aliases.any(|alias| !is_needed(alias) || own.contains(&Misfit::AbsentField(alias.clone())))
+    };
     found.difference(&own).find_map(|misfit| match misfit {
         Misfit::UnknownVariant(name) => Some(format!("their program lacks the variant `{name}`")),
         Misfit::UnknownContent(name) => Some(format!("their program has no data in the variant `{name}`")),
         Misfit::UnknownField(name) if is_needed(name) && !ignores_additions => {
             Some(format!("their program lacks the field `{name}`"))
         }
-        Misfit::AbsentField(name) if is_needed(name) && has_removed(name) => {
+        Misfit::AbsentField(name) if is_needed(name) && has_removed(name) && !is_optional(name) => {
             Some(format!("their program needs the field `{name}`, which the proposer has removed or renamed"))
         }
         _ => None,
+    })
+}
+
+/// All names of the fields that are called `field`.
+fn aliases<'a>(shapes: &'a [Shape], field: &'a str) -> impl Iterator<Item = &'a String> {
+    shapes.iter().flat_map(move |shape| {
+        let fields = shape.names.iter().zip(&shape.field_ids);
+        let wanted = fields.clone().find(|(name, _)| *name == field).map(|(_, id)| id);
+        fields.filter(move |(_, id)| Some(*id) == wanted).map(|(name, _)| name)
     })
 }
 

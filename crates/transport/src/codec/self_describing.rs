@@ -146,8 +146,14 @@ impl SelfDescribing {
             // Serializing may have changed it, so the caller gets a new one.
             drop(value);
             let decodes = |edited: &[u8]| catch_unwind(|| self.decode::<T>(edited).is_ok()).unwrap_or(false);
+            let kept_len = |edited: &[u8]| {
+                let encode_again =
+                    || encoder::with_skipped(&self.decode::<T>(edited).ok()?, self.depth_max).ok();
+                catch_unwind(encode_again).ok().flatten().map(|(kept, _)| kept.len())
+            };
             if let Ok((kept, skipped)) = encoded {
-                compare(bytes, &kept, &skipped, &decodes, dropped)
+                let user_type = losses::UserType { decodes: &decodes, kept_len: &kept_len };
+                compare(bytes, &kept, &skipped, user_type, dropped)
                     .map_err(|error| error.into_codec(CodecError::Decode))?;
             }
             self.decode(bytes)
@@ -262,7 +268,7 @@ fn compare(
     stored: &[u8],
     kept: &[u8],
     skipped: &encoder::Skipped,
-    decodes: &dyn Fn(&[u8]) -> bool,
+    user_type: losses::UserType<'_>,
     dropped: &mut Dropped,
 ) -> error::Result<()> {
     // Two names can have the same letters, so this shortcut must not overrule the decoder under an exact schema.
@@ -270,7 +276,7 @@ fn compare(
     if may_skip && is_permutation(kept, stored) {
         dropped.fields.clear();
     } else {
-        losses::find(stored, (kept, skipped), decodes, dropped)?;
+        losses::find(stored, kept, skipped, user_type, dropped)?;
     }
     if dropped.may_have_absent_fields() {
         absences::find(stored, kept, skipped, dropped)?;

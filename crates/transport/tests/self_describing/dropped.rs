@@ -458,3 +458,95 @@ fn a_rollback_notices_a_rename_although_another_struct_skips_that_name() {
     CODEC.decode_noting::<Old>(&bytes, &mut dropped).unwrap();
     assert!(dropped.check().unwrap_err().contains("`note`"));
 }
+
+#[test]
+fn an_exact_schema_reads_an_unchanged_untagged_enum_in_a_reordered_map() {
+    #[derive(Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum Entry {
+        Full { id: u8, extra: u8 },
+        Short { id: u8 },
+    }
+    let entry = |id| if id % 2 == 0 { Entry::Full { id, extra: id } } else { Entry::Short { id } };
+    let entries: HashMap<u8, Entry> = (0..40).map(|id| (id, entry(id))).collect();
+    #[derive(Serialize, Deserialize)]
+    struct Grown {
+        entries: HashMap<u8, Entry>,
+        #[serde(default)]
+        added: u8,
+    }
+    #[derive(Serialize)]
+    struct Stored {
+        entries: HashMap<u8, Entry>,
+    }
+    CODEC.decode_checked::<Grown>(&encode(&Stored { entries }), Schema::exact()).unwrap();
+}
+
+#[test]
+fn a_rollback_accepts_the_declared_removal_of_a_struct_with_a_skipped_field() {
+    #[derive(Default, Serialize, Deserialize)]
+    struct Address {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        floor: Option<u8>,
+    }
+    #[derive(Serialize, Deserialize)]
+    struct Old {
+        id: u8,
+        #[serde(default)]
+        address: Address,
+    }
+    let schema = Schema::exact().removed(&["address"]);
+    let (bytes, author) = CODEC.encode_with_author(&Bare { id: 1 }, 1, schema).unwrap();
+    let mut dropped = quorate_core::schema::Dropped::new(schema);
+    dropped.author = Some(Box::new(author));
+    dropped.read_by(0);
+    CODEC.decode_noting::<Old>(&bytes, &mut dropped).unwrap();
+    assert_eq!(dropped.check(), Ok(()));
+}
+
+#[test]
+fn an_upgrade_tells_a_skipped_alias_from_a_field_that_is_never_written() {
+    #[derive(Serialize, Deserialize)]
+    struct Renamed {
+        id: u8,
+        #[serde(alias = "extra", skip_serializing_if = "Option::is_none")]
+        note: Option<u8>,
+    }
+    #[derive(Serialize, Deserialize)]
+    struct ReadOnly {
+        id: u8,
+        #[serde(skip_serializing)]
+        #[allow(dead_code)]
+        extra: Option<u8>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        note: Option<u8>,
+    }
+    fn upgrade<T: Serialize + DeserializeOwned>() -> Result<(), String> {
+        let stored = vec![Item { id: 1, extra: None }, Item { id: 2, extra: Some(3u8) }];
+        let mut dropped = quorate_core::schema::Dropped::new(Schema::exact());
+        dropped.is_upgrade = true;
+        CODEC.decode_noting::<Vec<T>>(&encode(&stored), &mut dropped).unwrap();
+        dropped.check()
+    }
+    assert_eq!(upgrade::<Renamed>(), Ok(()));
+    assert!(upgrade::<ReadOnly>().unwrap_err().contains("`extra`"));
+}
+
+#[test]
+fn a_vocabulary_reaches_past_an_enum_whose_first_variant_has_data() {
+    #[derive(Serialize, Deserialize)]
+    enum Target {
+        User { id: u8 },
+    }
+    #[derive(Serialize, Deserialize)]
+    enum Old {
+        Pay,
+    }
+    #[derive(Serialize)]
+    enum New {
+        Refund,
+    }
+    let command = encode(&(Target::User { id: 1 }, New::Refund));
+    let misfits = SelfDescribing::misfits(&command, &SelfDescribing::shapes::<(Target, Old)>());
+    assert_eq!(Vec::from_iter(misfits), [quorate_core::schema::Misfit::UnknownVariant("Refund".into())]);
+}

@@ -16,14 +16,16 @@ pub(super) fn find(stored: &[u8], kept: &[u8], skipped: &Skipped, dropped: &mut 
 
     // A field occurs in a value whether it is written or skipped. The author's type has it wherever this type does if it occurs as often.
     let author_skipped = dropped.author.as_ref().map(|author| author.skipped.clone());
-    let occurs_as_often = |name: &str| {
+    let missing_occurrences = |name: &str| {
         let author_skips =
             author_skipped.as_ref().and_then(|skipped| skipped.get(name)).copied().unwrap_or(0);
         let own_skips = skipped.get(name).copied().unwrap_or(0);
-        before.occurrences(name).saturating_add(author_skips) >= after.occurrences(name) + own_skips
+        let stored = before.occurrences(name).saturating_add(author_skips);
+        (after.occurrences(name) + own_skips).saturating_sub(stored)
     };
     let is_skipped_by_author = |name: &str| {
-        author_skipped.as_ref().is_some_and(|skipped| skipped.contains_key(name)) && occurs_as_often(name)
+        author_skipped.as_ref().is_some_and(|skipped| skipped.contains_key(name))
+            && missing_occurrences(name) == 0
     };
 
     let mut gained = BTreeMap::<u64, Vec<&str>>::new();
@@ -50,8 +52,13 @@ pub(super) fn find(stored: &[u8], kept: &[u8], skipped: &Skipped, dropped: &mut 
     }
 
     // Only a recorded author says which fields it has skipped too.
-    if author_skipped.is_some() {
-        for name in skipped.keys().filter(|name| !occurs_as_often(name)) {
+    let Some(author) = dropped.author.clone() else { return Ok(()) };
+    // An absent field may have a struct as its default, and that struct's skipped fields need no report of their own.
+    let default_structs = after.structs_missing_from(&before);
+    for &name in skipped.keys() {
+        let is_known_gone = dropped.may_be_renamed || author.removed.contains(name);
+        let excused = if is_known_gone { 0 } else { default_structs };
+        if missing_occurrences(name) > excused {
             dropped.note_absent(name);
         }
     }

@@ -107,6 +107,12 @@ impl<'a> Census<'a> {
         self.shapes.range((path, 0)..=(path, u64::MAX)).map(|(_, count)| count).sum()
     }
 
+    /// How many structs this value has at the paths where `other` has none.
+    pub(super) fn structs_missing_from(&self, other: &Self) -> u64 {
+        let missing = self.shapes.iter().filter(|((path, _), _)| other.all_structs(*path) == 0);
+        missing.map(|(_, count)| count).sum()
+    }
+
     fn add(&mut self, site: Site<'a>, depth: usize, sample: Sample) {
         let tally = self.sites.entry(site).or_insert(Tally { depth, ..Tally::default() });
         tally.count += 1;

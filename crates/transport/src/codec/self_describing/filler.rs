@@ -3,7 +3,7 @@
 use std::iter;
 
 use serde::de::value::{MapDeserializer, SeqDeserializer};
-use serde::de::{Deserializer, IntoDeserializer, Visitor};
+use serde::de::{DeserializeSeed, Deserializer, EnumAccess, IntoDeserializer, VariantAccess, Visitor};
 
 use super::error::{Error, Result};
 
@@ -111,6 +111,46 @@ impl<'de> Deserializer<'de> for Filler {
         variants: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value> {
-        visitor.visit_enum(variants.first().copied().unwrap_or_default().into_deserializer())
+        let name = variants.first().copied().unwrap_or_default();
+        visitor.visit_enum(FirstVariant { name, content: self })
+    }
+}
+
+struct FirstVariant {
+    name: &'static str,
+    content: Filler,
+}
+
+impl<'de> EnumAccess<'de> for FirstVariant {
+    type Error = Error;
+    type Variant = Filler;
+
+    fn variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<(S::Value, Filler)> {
+        let variant = seed.deserialize(IntoDeserializer::<Error>::into_deserializer(self.name))?;
+        Ok((variant, self.content))
+    }
+}
+
+impl<'de> VariantAccess<'de> for Filler {
+    type Error = Error;
+
+    fn unit_variant(self) -> Result<()> {
+        Ok(())
+    }
+
+    fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value> {
+        seed.deserialize(self.nested()?)
+    }
+
+    fn tuple_variant<V: Visitor<'de>>(self, len: usize, visitor: V) -> Result<V::Value> {
+        self.deserialize_tuple(len, visitor)
+    }
+
+    fn struct_variant<V: Visitor<'de>>(
+        self,
+        fields: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value> {
+        self.deserialize_tuple(fields.len(), visitor)
     }
 }

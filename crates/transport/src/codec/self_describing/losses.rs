@@ -13,12 +13,21 @@ use super::encoder::Skipped;
 use super::error::Result;
 use super::token::{END, MAP, SEQUENCE, TRUE, UNIT, Writer};
 
+/// What the user's type makes of an edited copy of the stored value.
+#[derive(Clone, Copy)]
+pub(super) struct UserType<'a> {
+    pub(super) decodes: &'a dyn Fn(&[u8]) -> bool,
+    /// The length of the decoded value's new encoding.
+    pub(super) kept_len: &'a dyn Fn(&[u8]) -> Option<usize>,
+}
+
 /// Replaces the decoder's findings in `dropped`. `skipped` has the fields that `skip_serializing_if` has left out of `kept`.
 #[cold]
 pub(super) fn find(
     stored: &[u8],
-    (kept, skipped): (&[u8], &Skipped),
-    decodes: &dyn Fn(&[u8]) -> bool,
+    kept: &[u8],
+    skipped: &Skipped,
+    user_type: UserType<'_>,
     dropped: &mut Dropped,
 ) -> Result<()> {
     let (mut unread, mut read) = (BTreeSet::new(), BTreeSet::new());
@@ -26,8 +35,16 @@ pub(super) fn find(
     let before = Census::of(stored, &unread, emptiness)?;
     let after = Census::of(kept, &unread, emptiness)?;
     let ignored = std::mem::take(&mut dropped.fields);
-    let mut comparison =
-        Comparison { stored, before, after, ignored, skipped, decodes, is_exact: dropped.schema.is_exact() };
+    let mut comparison = Comparison {
+        stored,
+        kept_len: kept.len(),
+        before,
+        after,
+        ignored,
+        skipped,
+        user_type,
+        is_exact: dropped.schema.is_exact(),
+    };
     for _ in 0..SUSPECTS_MAX {
         let Some(site) = comparison.next_suspect(&read) else { break };
         if comparison.examine(site, dropped) {
@@ -43,12 +60,13 @@ pub(super) fn find(
 
 struct Comparison<'a> {
     stored: &'a [u8],
+    kept_len: usize,
     before: Census<'a>,
     after: Census<'a>,
     /// The names that the decoder has seen ignored.
     ignored: BTreeSet<String>,
     skipped: &'a Skipped,
-    decodes: &'a dyn Fn(&[u8]) -> bool,
+    user_type: UserType<'a>,
     is_exact: bool,
 }
 
@@ -63,10 +81,12 @@ impl<'a> Comparison<'a> {
         };
         let mut defaults = BTreeSet::from_iter(after.sites.keys().map(|site| site.0));
         defaults.retain(|path| lacking(after, before, *path) > lacking(before, after, *path));
+        // Most suspected moves are false, so they must leave rounds for the fields whose count has fallen.
+        let has_spare_rounds = read.len() < SUSPECTS_MAX / 2;
         let is_suspect = |(site, tally): &(&Site<'a>, &Tally)| match after.sites.get(site) {
             _ if read.contains(site) => false,
             _ if ignored.contains(site.1) && tally.with_data > 0 => true,
-            Some(_) if self.may_have_moved(**site, tally).next().is_some() => true,
+            Some(_) if has_spare_rounds && self.may_have_moved(**site, tally).next().is_some() => true,
             Some(kept) => {
                 tally.with_data > kept.with_data && (tally.count > kept.count || tally.samples[0].is_field)
             }
@@ -111,7 +131,7 @@ impl<'a> Comparison<'a> {
     fn examine(&self, site @ (path, name): Site<'a>, dropped: &mut Dropped) -> bool {
         let Self { before, after, .. } = self;
         let (tally, (count, with_data)) = (&before.sites[&site], after.counts(site));
-        if self.may_have_moved(site, tally).any(|sample| self.accepts_any_value(sample)) {
+        if self.may_have_moved(site, tally).any(|sample| self.has_no_effect(sample)) {
             dropped.note(name);
             return false;
         }
@@ -144,10 +164,14 @@ impl<'a> Comparison<'a> {
                     is_ambiguous || samples.iter().any(|it| self.fits(it, site.1) != Some(false))
                 })
         };
+        let is_skipped_alias = || {
+            let mut names = self.skipped.keys().take(SUSPECTS_MAX);
+            names.any(|name| samples.iter().all(|sample| self.is_same_field(sample, name)))
+        };
         let must_be_written = (is_ambiguous || (dropped.is_upgrade && samples[0].is_field))
             && before.all_structs(path) == after.all_structs(path)
             && !self.skipped.contains_key(name);
-        let is_lost = ignored.is_some() || (must_be_written && !is_alias());
+        let is_lost = ignored.is_some() || (must_be_written && !is_alias() && !is_skipped_alias());
         if is_lost && dropped.note(name) {
             let sample = ignored.unwrap_or(&samples[0]);
             let unset = heirs().map(|(site, _)| site.1).chain(self.skipped.keys().copied());
@@ -157,10 +181,28 @@ impl<'a> Comparison<'a> {
         !is_lost
     }
 
-    /// It wraps the value instead of replacing it, because later bytes may refer to the names in it.
-    fn accepts_any_value(&self, Sample { value, .. }: &Sample) -> bool {
+    /// A copy of the stored value in which no usual type accepts this field. It wraps the field's value instead of replacing it,
+    /// because later bytes may refer to the names in it.
+    fn spoil(&self, Sample { value, .. }: &Sample) -> Vec<u8> {
         let (head, tail) = (&self.stored[..value.start], &self.stored[value.end..]);
-        (self.decodes)(&[head, &NO_TYPE[..3], &self.stored[value.clone()], &NO_TYPE[3..], tail].concat())
+        [head, &NO_TYPE[..3], &self.stored[value.clone()], &NO_TYPE[3..], tail].concat()
+    }
+
+    fn accepts_any_value(&self, sample: &Sample) -> bool {
+        (self.user_type.decodes)(&self.spoil(sample))
+    }
+
+    /// An untagged enum or a flattened option also accepts a spoilt field, but by falling back to a smaller value.
+    fn has_no_effect(&self, sample: &Sample) -> bool {
+        (self.user_type.kept_len)(&self.spoil(sample)).is_some_and(|len| len >= self.kept_len)
+    }
+
+    /// Whether `name` and the sample's name are aliases. Serde refuses a struct that has one field twice.
+    fn is_same_field(&self, sample: &Sample, name: &str) -> bool {
+        let (head, tail) = self.stored.split_at(sample.value.end);
+        let value = &self.stored[sample.value.clone()];
+        let accepts_copy = |name: &str| (self.user_type.decodes)(&[head, &text(name), value, tail].concat());
+        self.fits(sample, name) == Some(true) && accepts_copy("") && !accepts_copy(name)
     }
 
     /// Whether the type would read the value under this name. The stored name becomes the value of an unknown field, so there is no
@@ -169,14 +211,14 @@ impl<'a> Comparison<'a> {
         let (head, tail) = (&self.stored[..sample.name_at], &self.stored[sample.value.start..]);
         let (unknown, old_name) = (text(""), &self.stored[sample.name_at..sample.value.start]);
         let decodes = |inserted: &[u8]| {
-            (self.decodes)(&[head, &unknown, old_name, &text(name), inserted, tail].concat())
+            (self.user_type.decodes)(&[head, &unknown, old_name, &text(name), inserted, tail].concat())
         };
         if decodes(&[]) {
             // A string would accept a unit variant.
             let wrong = if sample.is_unit_variant { text("\0") } else { NO_TYPE.to_vec() };
             return Some(!decodes(&[wrong, text("\0")].concat()));
         }
-        (self.decodes)(&[head, &unknown, &NO_TYPE, old_name, tail].concat()).then_some(false)
+        (self.user_type.decodes)(&[head, &unknown, &NO_TYPE, old_name, tail].concat()).then_some(false)
     }
 }
 
