@@ -40,6 +40,18 @@ impl Member {
     /// [limits](crate::Limits) take the place of `Config::snapshot_bytes_max`. `Config::quarantine` and the divergence check
     /// are always on.
     ///
+    /// ```
+    /// use std::sync::Arc;
+    /// use quorate_kv::{Config, Log, Member};
+    /// use quorate_net::Endpoint;
+    ///
+    /// async fn start(endpoint: Arc<Endpoint>) -> Result<Member, Box<dyn std::error::Error>> {
+    ///     let members = [(1, "db1:7000"), (2, "db2:7000"), (3, "db3:7000")];
+    ///     let config = Config::new(1).members(members);
+    ///     Ok(Member::start(config, Log::open_healing("data")?, endpoint).await?)
+    /// }
+    /// ```
+    ///
     /// # Cancel safety
     ///
     /// Dropping the future stops what it started.

@@ -8,7 +8,8 @@
 //!
 //! async fn run(id: u64) -> Result<(), Box<dyn std::error::Error>> {
 //!     let cluster = ClusterId::from_name("users-prod")?;
-//!     let transport = Arc::new(Endpoint::builder(cluster, id.into()).bind(&format!("db{id}:7000")).await?);
+//!     let address = format!("db{id}:7000");
+//!     let transport = Arc::new(Endpoint::builder(cluster, id.into()).bind(&address).await?);
 //!     let config = Config::new(id, Seed::new("db1:7000,db2:7000,db3:7000", 3));
 //!     let server = Server::start(config, Log::open_healing("data")?, transport).await?;
 //!     let kv = ShardedKv::from(server.client());

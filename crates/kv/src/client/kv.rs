@@ -55,6 +55,17 @@ impl Kv {
     /// Creates a client of the members behind `seed`: a DNS name, or addresses separated by commas. It connects on first
     /// use. For other settings, convert a [`Client`].
     ///
+    /// ```
+    /// use std::sync::Arc;
+    /// use quorate_kv::Kv;
+    /// use quorate_net::{ClusterId, Endpoint};
+    ///
+    /// async fn connect() -> Result<Kv, Box<dyn std::error::Error>> {
+    ///     let endpoint = Endpoint::client(ClusterId::from_name("orders-prod")?)?;
+    ///     Ok(Kv::connect(Arc::new(endpoint), "db1:7000,db2:7000,db3:7000")?)
+    /// }
+    /// ```
+    ///
     /// # Errors
     ///
     /// [`Error::Client`] for a seed that the transport cannot dial.
@@ -98,6 +109,18 @@ impl Kv {
     }
 
     /// Reads a key.
+    ///
+    /// ```
+    /// use quorate_kv::{Error, Kv};
+    ///
+    /// async fn print_mode(kv: &Kv) -> Result<(), Error> {
+    ///     match kv.get("config/mode").await? {
+    ///         Some(entry) => println!("{:?} since {}", entry.value, entry.mod_revision),
+    ///         None => println!("not set"),
+    ///     }
+    ///     Ok(())
+    /// }
+    /// ```
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Entry>, Error> {
         let key = key.as_ref();
         Size::Key.check(key.len() as u64)?;
@@ -121,6 +144,21 @@ impl Kv {
     }
 
     /// Reads a typed value, and [applies `schema`](Entry::decode_checked) to stored fields that `T` lacks.
+    ///
+    /// ```
+    /// use quorate_kv::raft::state_machine::Schema;
+    /// use quorate_kv::{Error, Kv};
+    ///
+    /// #[derive(serde::Serialize, serde::Deserialize)]
+    /// struct User {
+    ///     name: String,
+    /// }
+    ///
+    /// async fn load(kv: &Kv) -> Result<Option<User>, Error> {
+    ///     // Fails if the stored value has a field that `User` lacks.
+    ///     kv.get_checked("users/7", Schema::exact()).await
+    /// }
+    /// ```
     pub async fn get_checked<T: Serialize + DeserializeOwned>(
         &self,
         key: impl AsRef<[u8]>,
@@ -137,12 +175,36 @@ impl Kv {
     }
 
     /// Puts a value, and returns the new revision. It takes the key off any lease.
+    ///
+    /// ```
+    /// use quorate_kv::{Error, Kv};
+    ///
+    /// async fn set_mode(kv: &Kv) -> Result<(), Error> {
+    ///     let revision = kv.put("config/mode", "fast").await?;
+    ///     println!("written at revision {revision}");
+    ///     Ok(())
+    /// }
+    /// ```
     #[doc(alias = "set")]
     pub async fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<Revision, Error> {
         Ok(self.txn(Txn::new().then(Op::put(key, value))).await?.revision)
     }
 
     /// [Encodes](crate::encode) and puts a typed value.
+    ///
+    /// ```
+    /// use quorate_kv::{Error, Kv};
+    ///
+    /// #[derive(serde::Serialize, serde::Deserialize)]
+    /// struct User {
+    ///     name: String,
+    /// }
+    ///
+    /// async fn save(kv: &Kv, user: &User) -> Result<(), Error> {
+    ///     kv.put_typed("users/7", user).await?;
+    ///     Ok(())
+    /// }
+    /// ```
     pub async fn put_typed<T: Serialize + DeserializeOwned>(
         &self,
         key: impl AsRef<[u8]>,
@@ -173,6 +235,15 @@ impl Kv {
     /// keep a lease or to replace a large value, use [`txn`](Self::txn) with [`Condition::unchanged`].
     ///
     /// It compares bytes, and equal typed values can have different encodings. Change those with [`update`](Self::update).
+    ///
+    /// ```
+    /// use quorate_kv::{Error, Kv};
+    ///
+    /// /// Returns false if the job was not queued, as when another worker came first.
+    /// async fn claim(kv: &Kv) -> Result<bool, Error> {
+    ///     kv.compare_and_set("jobs/7/state", "queued", "running").await
+    /// }
+    /// ```
     #[doc(alias("cas", "compare_and_swap"))]
     pub async fn compare_and_set(
         &self,
@@ -187,6 +258,17 @@ impl Kv {
     /// Deletes a key, a prefix or a range, in one revision. Returns the number of deleted keys.
     ///
     /// For more than [16 MiB](Size::Deletions), use [`delete_in_parts`](Self::delete_in_parts).
+    ///
+    /// ```
+    /// use quorate_kv::{Error, Keys, Kv};
+    ///
+    /// async fn delete_user(kv: &Kv) -> Result<(), Error> {
+    ///     kv.delete("users/7").await?;
+    ///     let orders = kv.delete(Keys::prefix("orders/7/")).await?;
+    ///     println!("deleted {orders} orders");
+    ///     Ok(())
+    /// }
+    /// ```
     pub async fn delete(&self, keys: impl Into<Keys>) -> Result<u64, Error> {
         Ok(self.txn(Txn::new().then(Op::delete(keys))).await?.results.iter().map(|result| result.count).sum())
     }
@@ -222,6 +304,19 @@ impl Kv {
     }
 
     /// Runs a transaction. If any operation fails, none takes effect.
+    ///
+    /// ```
+    /// use quorate_kv::{Condition, Error, Kv, Op, Txn};
+    ///
+    /// /// Writes both keys, or neither if the address is taken.
+    /// async fn register(kv: &Kv) -> Result<bool, Error> {
+    ///     let txn = Txn::new()
+    ///         .when(Condition::absent("emails/ada@example.com"))
+    ///         .then(Op::put("emails/ada@example.com", "7"))
+    ///         .then(Op::put("users/7", "Ada"));
+    ///     Ok(kv.txn(txn).await?.succeeded)
+    /// }
+    /// ```
     pub async fn txn(&self, txn: Txn) -> Result<TxnResult, Error> {
         txn.check()?;
         self.puts.settle().await;
@@ -238,6 +333,20 @@ impl Kv {
     }
 
     /// Reads a prefix or a range in pages, all at one revision.
+    ///
+    /// ```
+    /// use quorate_kv::{Error, Keys, Kv};
+    ///
+    /// async fn print_users(kv: &Kv) -> Result<(), Error> {
+    ///     let mut scan = kv.scan(Keys::prefix("users/"));
+    ///     while let Some(page) = scan.next_page().await? {
+    ///         for entry in page {
+    ///             println!("{:?} = {:?}", entry.key, entry.value);
+    ///         }
+    ///     }
+    ///     Ok(())
+    /// }
+    /// ```
     #[doc(alias("range", "list"))]
     pub fn scan(&self, keys: impl Into<Keys>) -> Scan {
         Scan::new(self.clone(), keys.into())
@@ -249,6 +358,22 @@ impl Kv {
     }
 
     /// Watches a key, a prefix or a range. The watch has each change that is committed after this call returns.
+    ///
+    /// ```
+    /// use quorate_kv::{Error, Keys, Kv};
+    ///
+    /// async fn follow_config(kv: &Kv) -> Result<(), Error> {
+    ///     let mut watch = kv.watch(Keys::prefix("config/")).await?;
+    ///     loop {
+    ///         for change in watch.next().await? {
+    ///             match change.entry {
+    ///                 Some(entry) => println!("{:?} = {:?}", entry.key, entry.value),
+    ///                 None => println!("{:?} was deleted", change.key),
+    ///             }
+    ///         }
+    ///     }
+    /// }
+    /// ```
     pub async fn watch(&self, keys: impl Into<Keys>) -> Result<Watch, Error> {
         Watch::from_now(self.clone(), keys.into()).await
     }
@@ -259,6 +384,18 @@ impl Kv {
     }
 
     /// Grants a lease, and renews it in the background until it is dropped.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use quorate_kv::{Error, Kv, Lease};
+    ///
+    /// /// Keep the returned lease. After a drop or a crash, the key expires.
+    /// async fn announce(kv: &Kv) -> Result<Lease, Error> {
+    ///     let lease = kv.lease(Duration::from_secs(10)).await?;
+    ///     kv.put_with_lease("workers/7", "10.0.0.7:8080", lease.id()).await?;
+    ///     Ok(lease)
+    /// }
+    /// ```
     pub async fn lease(&self, ttl: Duration) -> Result<Lease, Error> {
         Lease::start(self.clone(), self.lease_call(Command::Grant(ttl))).await
     }

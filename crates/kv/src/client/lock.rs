@@ -12,7 +12,8 @@
 //! async fn publish_report(kv: &Kv) -> Result<(), Error> {
 //!     let lock = kv.lock("locks/report", Duration::from_secs(10)).await?;
 //!     // A holder can be paused, so the write checks the lock itself.
-//!     let written = kv.txn(Txn::new().when(lock.is_held()).then(Op::put("report", "done"))).await?;
+//!     let write = Txn::new().when(lock.is_held()).then(Op::put("report", "done"));
+//!     let written = kv.txn(write).await?;
 //!     println!("token {}: {}", lock.token(), written.succeeded);
 //!     lock.release().await
 //! }
@@ -34,6 +35,20 @@ use crate::{Condition, Entry, Error, Keys, Kv, Lease, LeaseId, Op, Revision, Sca
 impl Kv {
     /// Waits for a [lock](crate::lock), in order of arrival and through outages. The lock of a process that has crashed is free
     /// after `ttl`. It fails with [`Error::LeaseNotFound`] if the link is too slow to renew a lease of that `ttl`.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use quorate_kv::{Error, Kv, Op, Txn};
+    ///
+    /// async fn publish_report(kv: &Kv) -> Result<bool, Error> {
+    ///     let lock = kv.lock("locks/report", Duration::from_secs(10)).await?;
+    ///     // A holder can be paused and lose the lock, so the write checks the lock.
+    ///     let write = Txn::new().when(lock.is_held()).then(Op::put("report", "done"));
+    ///     let is_published = kv.txn(write).await?.succeeded;
+    ///     lock.release().await?;
+    ///     Ok(is_published)
+    /// }
+    /// ```
     ///
     /// # Cancel safety
     ///

@@ -16,7 +16,8 @@
 //!
 //! fn start(kv: &Kv) -> Result<Runner, quorate_kv::handle::InvalidConfig> {
 //!     let store = kv.clone();
-//!     Job::every("report", Duration::from_secs(3600), move |run| report(store.clone(), run)).start(kv)
+//!     let hour = Duration::from_secs(3600);
+//!     Job::every("report", hour, move |run| report(store.clone(), run)).start(kv)
 //! }
 //! ```
 //!
