@@ -151,11 +151,15 @@ impl Detector for Chen {
 /// let deadline = |late: u64| {
 ///     let mut detector = Bertier::new(Duration::from_secs(1), 1_000);
 ///     for seq in 1..=100 {
-///         detector.heartbeat(Beat::new(Time::from_millis(seq * 1_000 + seq % 2 * late), seq));
+///         let arrival = Time::from_millis(seq * 1_000 + seq % 2 * late);
+///         detector.heartbeat(Beat::new(arrival, seq));
 ///     }
 ///     detector.deadline(4.0).expect("a heartbeat has arrived")
 /// };
-/// assert!(deadline(200) > deadline(0) + Duration::from_millis(200), "jitter widens the margin");
+/// assert!(
+///     deadline(200) > deadline(0) + Duration::from_millis(200),
+///     "jitter widens the margin"
+/// );
 /// ```
 #[derive(Clone, Debug)]
 pub struct Bertier {

@@ -73,7 +73,8 @@ pub struct Config {
 /// use std::time::Duration;
 /// use quorate_failure_detector::{Aim, BootId, Config, Monitor, Time};
 ///
-/// let config = Config { aim: Aim::DetectWithin(Duration::from_secs(3)), ..Config::default() };
+/// let config =
+///     Config { aim: Aim::DetectWithin(Duration::from_secs(3)), ..Config::default() };
 /// let mut peer = Monitor::new(&config, Time::ZERO)?;
 /// peer.heartbeat(Time::from_millis(500), BootId::new(1), 1);
 /// assert_eq!(peer.deadline(), Time::from_millis(3_500));

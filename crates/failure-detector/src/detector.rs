@@ -78,7 +78,9 @@ pub trait Detector {
 ///         self.last = Some(beat.at);
 ///     }
 ///     fn suspicion(&self, now: Time) -> f64 {
-///         self.last.map_or(f64::NEG_INFINITY, |last| now.since(last).as_secs_f64() / self.gap.as_secs_f64())
+///         self.last.map_or(f64::NEG_INFINITY, |last| {
+///             now.since(last).as_secs_f64() / self.gap.as_secs_f64()
+///         })
 ///     }
 ///     fn deadline(&self, level: f64) -> Option<Time> {
 ///         Some(self.last? + self.gap.mul_f64(level))

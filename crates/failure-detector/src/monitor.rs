@@ -21,7 +21,10 @@ use crate::{AnyDetector, Beat, Config, Detector, Error, Heartbeat, Place, Qualit
 /// let config = Config::for_mistakes_per_hour(1.0).every(Duration::from_millis(100));
 /// let mut peer = Monitor::new(&config, Time::ZERO)?;
 /// for beat in 1..=50 {
-///     assert_eq!(peer.heartbeat(Time::from_millis(beat * 100), BootId::new(7), beat), Heard::Counted);
+///     assert_eq!(
+///         peer.heartbeat(Time::from_millis(beat * 100), BootId::new(7), beat),
+///         Heard::Counted
+///     );
 /// }
 /// assert_eq!(peer.heartbeat(Time::from_millis(5_010), BootId::new(7), 50), Heard::Repeated);
 /// assert!(!peer.is_suspected(Time::from_millis(5_100)));

@@ -29,8 +29,8 @@ use crate::driver::Shared;
 /// # tokio::runtime::Builder::new_current_thread().enable_time().build()?.block_on(async {
 /// let network = MemoryNetwork::new(ClusterId::new(1));
 /// let transport: Arc<dyn Transport> = Arc::new(network.join(NodeId::new(1)));
-/// let detector =
-///     FailureDetector::start(transport.clone(), Config::for_detection_within(Duration::from_secs(2)))?;
+/// let config = Config::for_detection_within(Duration::from_secs(2));
+/// let detector = FailureDetector::start(transport.clone(), config)?;
 /// // Give the wrapped transport to the application's protocols.
 /// let transport: Arc<dyn Transport> = Arc::new(detector.observe(transport));
 /// # drop(transport);

@@ -256,7 +256,8 @@ impl PhiConfig {
     ///
     /// let interval = Duration::from_secs(10);
     /// let aim = Aim::Phi(PhiConfig::akka(), 8.0);
-    /// let mut peer = Monitor::new(&Config { aim, ..Config::default() }.every(interval), Time::ZERO)?;
+    /// let mut peer =
+    ///     Monitor::new(&Config { aim, ..Config::default() }.every(interval), Time::ZERO)?;
     /// for seq in 1..=100 {
     ///     peer.heartbeat(Time::from_millis(seq * 10_000), BootId::new(1), seq);
     /// }

@@ -9,9 +9,14 @@ use std::time::Duration;
 /// ```
 /// use std::time::Duration;
 /// use quorate_failure_detector::{Estimate, Quality};
-/// let quality = Quality { heartbeats: 3_601, watched: Duration::from_secs(3_600), ..Quality::default() };
+/// let quality = Quality {
+///     heartbeats: 3_601,
+///     watched: Duration::from_secs(3_600),
+///     ..Quality::default()
+/// };
 /// // One hour without a false positive: at most three per hour, with 95% confidence.
-/// assert!(matches!(quality.mistakes_per_hour(), Estimate::AtMost(rate) if (2.99..3.0).contains(&rate)));
+/// let estimate = quality.mistakes_per_hour();
+/// assert!(matches!(estimate, Estimate::AtMost(rate) if (2.99..3.0).contains(&rate)));
 /// ```
 #[doc(alias("QoS", "metrics"))]
 #[derive(Clone, Copy, PartialEq, Debug, Default)]

@@ -38,7 +38,8 @@ use crate::{Config, Error, Event, Heard, Heartbeat, Input, Monitor, Output, Qual
 ///         println!("{output:?}"); // send heartbeats and report events here
 ///     }
 /// }
-/// assert_eq!(watcher.status(peer), Some(Status::Suspected)); // silent for longer than `first_wait`
+/// // Silent for longer than `first_wait`.
+/// assert_eq!(watcher.status(peer), Some(Status::Suspected));
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Clone, Debug)]

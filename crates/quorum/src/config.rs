@@ -28,7 +28,8 @@ use crate::view::{Strategy, View, ZonedRendezvous};
 ///
 /// let nodes = [1, 2, 3].map(NodeId::new);
 /// let view = View::new(3, nodes.map(Member::new));
-/// let mut config = Config::new(nodes[0], view).keyspace(KeyspaceId::new(1), Keyspace::CAUSAL);
+/// let mut config =
+///     Config::new(nodes[0], view).keyspace(KeyspaceId::new(1), Keyspace::CAUSAL);
 /// config.repair = Repair::Blocking;
 /// ```
 ///

@@ -15,7 +15,9 @@ use quorate_core::Rng;
 ///     times.read(Duration::from_micros(micros));
 ///     times.written(Duration::from_micros(10 * micros));
 /// }
-/// let stale = |r, w, after| times.staleness(3, r, w, Duration::from_millis(after)).expect("there are samples");
+/// let stale = |r, w, after| {
+///     times.staleness(3, r, w, Duration::from_millis(after)).expect("there are samples")
+/// };
 /// assert!(stale(1, 1, 0) > stale(1, 1, 1), "later reads are less often stale");
 /// assert_eq!(stale(1, 1, 100), 0.0);
 /// assert_eq!(stale(2, 2, 0), 0.0, "quorums overlap");

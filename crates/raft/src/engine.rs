@@ -124,7 +124,8 @@ use crate::types::read_token::ReadToken;
 /// use quorate_raft::storage::{Memory, Storage};
 /// use quorate_raft::Config;
 ///
-/// let (config, mut storage) = (Config::new(1).bootstrap([1]), Memory::new(1)); // Superseded, but it needs no wait for peers.
+/// let config = Config::new(1).bootstrap([1]); // Superseded, but it waits for no peers.
+/// let mut storage = Memory::new(1);
 /// let mut engine = Engine::new(config, storage.recover()?, BootId::new(1), 7, Time::ZERO)?;
 /// while let Some(now) = engine.deadline().filter(|at| *at < Time::from_millis(5_000)) {
 ///     engine.handle(now, Input::Deadline.into());

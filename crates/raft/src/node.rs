@@ -69,10 +69,13 @@ use crate::types::state_machine::interceptor::Interceptor;
 /// }
 ///
 /// async fn run(id: u64) -> Result<(), Box<dyn std::error::Error>> {
-///     let config = Config::new(id).members([(1, "db1:7000"), (2, "db2:7000"), (3, "db3:7000")]);
+///     let members = [(1, "db1:7000"), (2, "db2:7000"), (3, "db3:7000")];
+///     let config = Config::new(id).members(members);
 ///     let cluster = ClusterId::from_name("orders-prod")?;
-///     let transport = Arc::new(Endpoint::builder(cluster, id.into()).bind(&format!("db{id}:7000")).await?);
-///     let node = Node::start(config, Log::open_healing("data")?, Counter::default(), transport).await?;
+///     let address = format!("db{id}:7000");
+///     let transport = Arc::new(Endpoint::builder(cluster, id.into()).bind(&address).await?);
+///     let log = Log::open_healing("data")?;
+///     let node = Node::start(config, log, Counter::default(), transport).await?;
 ///     node.wait(|status| status.leader.is_some()).await?;
 ///
 ///     let total = node.propose(5u32).await?;

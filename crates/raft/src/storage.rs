@@ -64,9 +64,13 @@ pub use crate::types::stored::{HardState, Recovered, Snapshot, SnapshotMeta, Sta
 /// let mut storage = Memory::new(1);
 /// assert_eq!(storage.recover()?.last, 0);
 ///
-/// let entry = Entry { id: EntryId { term: 1, index: 1 }, payload: EntryPayload::Command("set x".into()) };
+/// let entry = Entry {
+///     id: EntryId { term: 1, index: 1 },
+///     payload: EntryPayload::Command("set x".into()),
+/// };
 /// storage.write(&Write { entries: vec![entry.clone()], ..Write::default() })?;
-/// assert_eq!(storage.entries(1, 2, usize::MAX)?, [entry]); // Rule 3: visible before the sync.
+/// // Rule 3: visible before the sync.
+/// assert_eq!(storage.entries(1, 2, usize::MAX)?, [entry]);
 ///
 /// storage.sync()?;
 /// assert_eq!(storage.crash().recover()?.last, 1); // Rule 2: durable after it.

@@ -9,7 +9,8 @@
 //! use quorate_resilience::adaptive_concurrency::{AdaptiveLimiter, Aimd, AimdConfig};
 //! use quorate_resilience::Time;
 //!
-//! let law = Aimd::new(AimdConfig { initial: 2, ..AimdConfig::default() }).expect("valid config");
+//! let law =
+//!     Aimd::new(AimdConfig { initial: 2, ..AimdConfig::default() }).expect("valid config");
 //! let limiter = AdaptiveLimiter::new(law);
 //! let (now, later) = (Time::from_millis(0), Time::from_millis(10));
 //! let (one, two) = (limiter.acquire(now).expect("one"), limiter.acquire(now).expect("two"));

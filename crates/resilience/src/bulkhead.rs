@@ -8,7 +8,8 @@
 //! use quorate_resilience::bulkhead::{Bulkhead, BulkheadConfig};
 //! use quorate_resilience::Time;
 //!
-//! let bulkhead = Bulkhead::new(BulkheadConfig { limit: 1, ..BulkheadConfig::default() }).expect("valid config");
+//! let bulkhead = Bulkhead::new(BulkheadConfig { limit: 1, ..BulkheadConfig::default() })
+//!     .expect("valid config");
 //! let now = Time::from_millis(0);
 //! let permit = bulkhead.try_acquire(now).expect("there is room for one");
 //! assert!(bulkhead.try_acquire(now).is_err());

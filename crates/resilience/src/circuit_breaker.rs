@@ -9,7 +9,11 @@
 //! use quorate_resilience::circuit_breaker::{Breaker, BreakerConfig, BreakerState, Window};
 //! use quorate_resilience::Time;
 //!
-//! let config = BreakerConfig { window: Window::Calls(4), minimum_calls: 4, ..BreakerConfig::default() };
+//! let config = BreakerConfig {
+//!     window: Window::Calls(4),
+//!     minimum_calls: 4,
+//!     ..BreakerConfig::default()
+//! };
 //! let breaker = Breaker::new(config).expect("valid config");
 //! let now = Time::from_millis(1);
 //! for _ in 0..4 {

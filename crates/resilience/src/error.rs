@@ -14,8 +14,11 @@ pub use quorate_core::HasOutcome;
 /// A configuration value is out of range. Nothing was created or changed.
 ///
 /// ```
-/// let error = quorate_resilience::Quota::per_second(0, 10).unwrap_err();
-/// assert_eq!(error.to_string(), "invalid configuration, not applied: `permits` must be at least 1, but is 0");
+/// let error = quorate_resilience::rate_limit::Quota::per_second(0, 10).unwrap_err();
+/// assert_eq!(
+///     error.to_string(),
+///     "invalid configuration, not applied: `permits` must be at least 1, but is 0"
+/// );
 /// ```
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 #[error("invalid configuration, not applied: `{field}` must be {range}, but is {value}")]

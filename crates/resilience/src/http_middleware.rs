@@ -19,13 +19,15 @@
 //! use std::net::SocketAddr;
 //! use axum::{Router, extract::ConnectInfo, routing::get};
 //! use quorate_resilience::rate_limit::Quota;
-//! use quorate_resilience::http_middleware::{LoadShedLayer, RateLimitLayer, ReadinessEndpoint};
+//! use quorate_resilience::http_middleware::{LoadShedLayer, RateLimitLayer};
+//! use quorate_resilience::http_middleware::ReadinessEndpoint;
 //!
 //! # async fn ping_database() -> std::io::Result<()> { Ok(()) }
+//! let quota = Quota::per_second(10, 20)?;
 //! let app = Router::new()
 //!     .route("/", get(async || "hello"))
 //!     .layer(LoadShedLayer::new(100)?.until_body_ends())
-//!     .layer(RateLimitLayer::per_ip(Quota::per_second(10, 20)?, |peer: &ConnectInfo<SocketAddr>| peer.0))
+//!     .layer(RateLimitLayer::per_ip(quota, |peer: &ConnectInfo<SocketAddr>| peer.0))
 //!     // Added after the layers, so that probes are not limited.
 //!     .route_service("/ready", ReadinessEndpoint::new().check("database", ping_database));
 //! let service = app.into_make_service_with_connect_info::<SocketAddr>();

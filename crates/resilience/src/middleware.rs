@@ -13,7 +13,11 @@
 //!
 //! # #[tokio::main(flavor = "current_thread")]
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! let pipeline = Pipeline::new("double", TokioClock::new(), Stages::new().timeout(Duration::from_secs(1)))?;
+//! let pipeline = Pipeline::new(
+//!     "double",
+//!     TokioClock::new(),
+//!     Stages::new().timeout(Duration::from_secs(1)),
+//! )?;
 //! let service = ServiceBuilder::new()
 //!     .layer(PipelineLayer::new(Arc::new(pipeline)))
 //!     .service_fn(|number: u32| async move { Ok::<_, Infallible>(2 * number) });
@@ -101,9 +105,11 @@ impl<C, J, X> PipelineLayer<C, J, X> {
     ///     (Caller::default().of_tenant(request.tenant), deadline.unwrap_or_default())
     /// };
     /// let write = |context: &CallContext, request: &mut Request| {
-    ///     request.grpc_timeout = context.deadline.to_grpc_timeout(context.now).unwrap_or_default();
+    ///     request.grpc_timeout =
+    ///         context.deadline.to_grpc_timeout(context.now).unwrap_or_default();
     /// };
-    /// let pipeline = Pipeline::new("users", ManualClock::new(), Stages::new()).expect("valid stages");
+    /// let pipeline =
+    ///     Pipeline::new("users", ManualClock::new(), Stages::new()).expect("valid stages");
     /// let layer = PipelineLayer::new(Arc::new(pipeline)).with_context((read, write));
     /// # let _ = layer;
     /// ```

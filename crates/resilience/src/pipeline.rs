@@ -25,7 +25,9 @@
 //!     .timeout(Duration::from_millis(500)); // each attempt
 //! let users = Pipeline::new("users", TokioClock::new(), stages)?;
 //!
-//! let fetch = async |attempt| if attempt > 1 { Ok("Ada") } else { Err(io::Error::other("restarting")) };
+//! let fetch = async |attempt| {
+//!     if attempt > 1 { Ok("Ada") } else { Err(io::Error::other("restarting")) }
+//! };
 //! let call = users.call(|ctx| fetch(ctx.attempt)).judged(|result| match result {
 //!     Ok(_) => Verdict::Success,
 //!     // The caller's own mistake is not retried and does not open the circuit breaker.

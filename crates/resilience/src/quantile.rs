@@ -13,7 +13,8 @@ use crate::{ConfigError, Rate, clock};
 /// use std::time::Duration;
 /// use quorate_resilience::{Quantile, Rate, Time};
 ///
-/// let p95 = Quantile::new(Rate::percent(95), Duration::from_secs(10)).expect("valid config");
+/// let p95 =
+///     Quantile::new(Rate::percent(95), Duration::from_secs(10)).expect("valid config");
 /// let now = Time::from_millis(0);
 /// assert_eq!(p95.get(now), None, "nothing is known yet");
 /// for millis in 1..=1_000 {

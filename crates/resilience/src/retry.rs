@@ -15,12 +15,17 @@
 //! use quorate_resilience::retry::Rng;
 //! use quorate_resilience::{Outcome, Time};
 //!
-//! let policy = RetryPolicy::new(RetryConfig { attempts: 2, ..RetryConfig::default() }).expect("valid config");
+//! let policy = RetryPolicy::new(RetryConfig { attempts: 2, ..RetryConfig::default() })
+//!     .expect("valid config");
 //! let now = Time::from_millis(1);
 //! let mut attempts = policy.begin(now, Time::MAX, Rng::from_seed(7));
-//! let pause = attempts.retry(now, Failure::new(Outcome::NotDone)).expect("one more is allowed");
+//! let pause =
+//!     attempts.retry(now, Failure::new(Outcome::NotDone)).expect("one more is allowed");
 //! assert!(pause <= Duration::from_millis(50));
-//! assert_eq!(attempts.retry(now + pause, Failure::new(Outcome::NotDone)), Err(NoRetry::Attempts));
+//! assert_eq!(
+//!     attempts.retry(now + pause, Failure::new(Outcome::NotDone)),
+//!     Err(NoRetry::Attempts)
+//! );
 //! ```
 
 mod after;

@@ -59,7 +59,8 @@ impl fmt::Debug for KeyHash {
 /// # fn main() -> Result<(), quorate_ring::Error> {
 /// let (ours, theirs) = (Ring::new([1, 2, 3])?, Ring::new([1, 2])?.with(3)?);
 /// assert_eq!(ours.digest(), theirs.digest());
-/// let fewer = Ring::with_config(RingConfig { points_per_weight: 100, ..ours.config() }, [1, 2, 3])?;
+/// let fewer =
+///     Ring::with_config(RingConfig { points_per_weight: 100, ..ours.config() }, [1, 2, 3])?;
 /// assert_ne!(ours.digest(), fewer.digest());
 /// # Ok(())
 /// # }

@@ -16,7 +16,10 @@ use crate::{Error, KeyHash, Location, Placement, ReplicaMove, Ring};
 /// # fn main() -> Result<(), quorate_ring::Error> {
 /// let ring = Ring::new([1, 2, 3, 4, 5, 6])?;
 /// let places = (1..=6u64).map(|node| {
-///     (NodeId::new(node), Location::new(if node <= 3 { "east" } else { "west" }, format!("rack {node}")))
+///     (
+///         NodeId::new(node),
+///         Location::new(if node <= 3 { "east" } else { "west" }, format!("rack {node}")),
+///     )
 /// });
 /// let replicas = Replicas::new(ring, places)?;
 /// let owners = replicas.owners(b"key", 2);

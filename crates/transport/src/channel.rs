@@ -15,7 +15,11 @@
 //!
 //! #[async_trait::async_trait]
 //! impl Sender for Publisher {
-//!     async fn send(&self, to: NodeId, frame: Bytes) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+//!     async fn send(
+//!         &self,
+//!         to: NodeId,
+//!         frame: Bytes,
+//!     ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
 //!         Ok(self.0.get(&to).ok_or("no such node")?.send(frame).await?)
 //!     }
 //! }

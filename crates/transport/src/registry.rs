@@ -51,7 +51,8 @@ impl fmt::Debug for Registration {
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// use std::sync::Arc;
 /// use quorate_transport::backend::Registry;
-/// use quorate_transport::{Body, Handler, Incoming, Message, NodeIdentity, ProtocolId, Status};
+/// use quorate_transport::{Body, Handler, Incoming, Message};
+/// use quorate_transport::{NodeIdentity, ProtocolId, Status};
 /// # use quorate_transport::{BootId, ClusterId, NodeId};
 /// # let from = NodeIdentity::new(ClusterId::new(1), NodeId::new(1), BootId::new(1));
 ///

@@ -28,7 +28,8 @@ use crate::{
 ///
 /// let network = MemoryNetwork::new(ClusterId::new(1));
 /// let (client, server) = (network.join(NodeId::new(1)), network.join(NodeId::new(2)));
-/// let _registration = GREET.serve(&server, async |_from, name| Ok(format!("hello, {name}")))?;
+/// let _registration =
+///     GREET.serve(&server, async |_from, name| Ok(format!("hello, {name}")))?;
 /// assert_eq!(GREET.call(&client, NodeId::new(2), &"Ada".to_owned()).await?, "hello, Ada");
 /// # Ok(()) }
 /// ```

@@ -20,7 +20,8 @@ use crate::{
 ///
 /// # tokio::runtime::Builder::new_current_thread().enable_time().build()?.block_on(async {
 /// let network = MemoryNetwork::new(ClusterId::new(1));
-/// let transport: Arc<dyn Transport> = Arc::new(Traced::new(Arc::new(network.join(NodeId::new(1)))));
+/// let transport: Arc<dyn Transport> =
+///     Arc::new(Traced::new(Arc::new(network.join(NodeId::new(1)))));
 /// # drop(transport);
 /// # Ok::<_, Box<dyn std::error::Error>>(()) })?; Ok::<_, Box<dyn std::error::Error>>(())
 /// ```

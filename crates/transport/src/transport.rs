@@ -35,7 +35,8 @@ use crate::{
 ///
 /// let network = MemoryNetwork::new(ClusterId::new(1));
 /// let (one, two) = (network.join(NodeId::new(1)), network.join(NodeId::new(2)));
-/// let _registration = two.register(ProtocolId::USER, Arc::new(Echo))?; // A `Handler` that echoes requests.
+/// // A `Handler` that echoes requests.
+/// let _registration = two.register(ProtocolId::USER, Arc::new(Echo))?;
 ///
 /// let request = Message::new(ProtocolId::USER, "ping").within(Duration::from_secs(1));
 /// assert_eq!(one.call(NodeId::new(2), request).await?, "ping");
@@ -138,7 +139,9 @@ pub trait Transport: Send + Sync + 'static {
     /// let request = Message::new(ProtocolId::USER, "increment").within(Duration::from_secs(1));
     /// match transport.call(NodeId::new(2), request).await {
     ///     Ok(response) => println!("{response:?}"),
-    ///     Err(error) if error.outcome() == Outcome::NotDone => println!("safe to retry: {error}"),
+    ///     Err(error) if error.outcome() == Outcome::NotDone => {
+    ///         println!("safe to retry: {error}");
+    ///     }
     ///     Err(error) => println!("may have taken effect: {error}"),
     /// }
     /// # Ok(()) }
@@ -162,7 +165,8 @@ pub trait Transport: Send + Sync + 'static {
     ///
     /// ```
     /// use std::sync::{Arc, Weak};
-    /// use quorate_transport::{Body, Handler, Incoming, Message, NodeId, NodeIdentity, Status, StatusCode, Transport};
+    /// use quorate_transport::{Body, Handler, Incoming, Message, NodeId};
+    /// use quorate_transport::{NodeIdentity, Status, StatusCode, Transport};
     ///
     /// struct Forwards {
     ///     by: Weak<dyn Transport>,
@@ -173,7 +177,9 @@ pub trait Transport: Send + Sync + 'static {
     /// impl Handler for Forwards {
     ///     async fn on_call(&self, _from: NodeIdentity, call: Incoming) -> Result<Body, Status> {
     ///         let failed = |why: String| Status::new(StatusCode::Failed, why);
-    ///         let by = self.by.upgrade().ok_or_else(|| failed("the node is shutting down".to_owned()))?;
+    ///         let Some(by) = self.by.upgrade() else {
+    ///             return Err(failed("the node is shutting down".to_owned()));
+    ///         };
     ///         let answer = by.call(self.to, Message::new(call.protocol, call.body)).await;
     ///         answer.map(Body::from).map_err(|error| failed(error.to_string()))
     ///     }
@@ -221,7 +227,11 @@ pub trait Transport: Send + Sync + 'static {
     ///         self.0.call(to, message).await
     ///     }
     ///
-    ///     fn register(&self, protocol: ProtocolId, handler: Arc<dyn Handler>) -> Result<Registration, RegisterError> {
+    ///     fn register(
+    ///         &self,
+    ///         protocol: ProtocolId,
+    ///         handler: Arc<dyn Handler>,
+    ///     ) -> Result<Registration, RegisterError> {
     ///         self.0.register(protocol, handler)
     ///     }
     /// }

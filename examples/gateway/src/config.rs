@@ -8,9 +8,11 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use quorate_balance::Policy;
-use quorate_resilience::{
-    BreakerConfig, BudgetConfig, CheckConfig, OutlierConfig, Quota, deserialize_duration,
-};
+use quorate_resilience::circuit_breaker::BreakerConfig;
+use quorate_resilience::deserialize_duration;
+use quorate_resilience::health::{CheckConfig, OutlierConfig};
+use quorate_resilience::rate_limit::Quota;
+use quorate_resilience::retry::BudgetConfig;
 use serde::de::value::{self, StrDeserializer};
 use serde::{Deserialize, Deserializer};
 use thiserror::Error;

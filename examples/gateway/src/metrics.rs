@@ -11,7 +11,7 @@ use prometheus::{
     TextEncoder, exponential_buckets,
 };
 use quorate_balance::BackendState;
-use quorate_resilience::{Clock, TokioClock};
+use quorate_resilience::clock::{Clock, TokioClock};
 use tokio::time::Instant;
 
 use crate::upstream::Upstream;

@@ -13,8 +13,9 @@ use hyper::body::Incoming;
 use prometheus::IntCounter;
 use quorate_balance::retry::{Retrier, Retries, Verdict};
 use quorate_balance::{Balancer, Pick, Policy, Tried};
+use quorate_resilience::circuit_breaker::{Breaker, BreakerPermit};
+use quorate_resilience::clock::{Clock, TokioClock};
 use quorate_resilience::http_middleware::{BodyEnd, ByStatus, GuardedBody};
-use quorate_resilience::{Breaker, BreakerPermit, Clock, TokioClock};
 use tokio::time::Instant;
 
 use crate::backends::{self, Entry};

@@ -65,7 +65,10 @@ impl CausalConfig {
 /// c.receive(answer)?; // overtakes the question, and waits for it
 /// assert!(c.poll().is_none());
 /// let missing = c.missing();
-/// assert_eq!((missing[0].actor, missing[0].first, missing[0].last), (StoreId::new(1), 1, 1));
+/// assert_eq!(
+///     (missing[0].actor, missing[0].first, missing[0].last),
+///     (StoreId::new(1), 1, 1)
+/// );
 /// c.receive(question)?;
 /// assert_eq!(c.poll().expect("delivered").payload, "who is there?");
 /// assert_eq!(c.poll().expect("delivered").payload, "me");

@@ -139,7 +139,10 @@ impl<S: TimeSource> HybridClock<S> {
     /// use quorate_clocks::source::ManualSource;
     /// use quorate_clocks::{Error, HybridClock, HybridConfig, Time};
     ///
-    /// let clock = HybridClock::new(ManualSource::new(Time::from_millis(1_000)), HybridConfig::default());
+    /// let clock = HybridClock::new(
+    ///     ManualSource::new(Time::from_millis(1_000)),
+    ///     HybridConfig::default(),
+    /// );
     /// let slightly_ahead = HybridStamp::at(Time::from_millis(1_100));
     /// assert!(clock.receive(slightly_ahead)? > slightly_ahead);
     /// let far_ahead = HybridStamp::at(Time::from_millis(60_000));

@@ -18,7 +18,8 @@ use crate::{Error, HybridStamp};
 /// use quorate_clocks::NodeId;
 ///
 /// let same = HybridStamp::new(1_700_000_000_000, 0).expect("fits in 48 bits");
-/// let (first, second) = (UniqueStamp::new(same, NodeId::new(1)), UniqueStamp::new(same, NodeId::new(2)));
+/// let first = UniqueStamp::new(same, NodeId::new(1));
+/// let second = UniqueStamp::new(same, NodeId::new(2));
 /// assert!(first < second);
 /// assert_eq!(first.to_string(), "001700000000000.00000@1");
 /// assert_eq!(format!("{first:#}"), "2023-11-14T22:13:20.000000000Z@1");

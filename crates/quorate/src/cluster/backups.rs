@@ -88,7 +88,8 @@ impl Cluster {
     ///
     /// async fn start(cluster: &Cluster) -> Result<(), Error> {
     ///     let kv = cluster.kv("kv").await?;
-    ///     cluster.schedule_backups(&kv, Backups::new("/mnt/backups", Duration::from_secs(3600)).keep(48))?;
+    ///     let hourly = Backups::new("/mnt/backups", Duration::from_secs(3600)).keep(48);
+    ///     cluster.schedule_backups(&kv, hourly)?;
     ///     Ok(())
     /// }
     /// ```

@@ -19,7 +19,8 @@ use super::settings::required;
 /// use quorate::core::Checkable;
 ///
 /// # let secret = "1f".repeat(32);
-/// let mut config = Config::new("orders-prod", "/var/lib/orders", "orders.example.org:7000", secret);
+/// let mut config =
+///     Config::new("orders-prod", "/var/lib/orders", "orders.example.org:7000", secret);
 /// config.zone = Some("eu-1a".to_owned());
 /// config.check()?;
 /// # Ok::<(), quorate::core::InvalidConfig>(())

@@ -84,7 +84,10 @@ impl Cluster {
     /// use quorate::cluster::{Cluster, Config};
     /// use quorate::transport::{MemoryNetwork, Transport};
     ///
-    /// async fn start(mut config: Config, network: MemoryNetwork) -> Result<Cluster, quorate::cluster::Error> {
+    /// async fn start(
+    ///     mut config: Config,
+    ///     network: MemoryNetwork,
+    /// ) -> Result<Cluster, quorate::cluster::Error> {
     ///     config.secret.clear();
     ///     Cluster::start_with(config, |_cluster, node| async move {
     ///         Ok::<Arc<dyn Transport>, Infallible>(Arc::new(network.join(node)))

@@ -31,7 +31,8 @@ use super::{Client, Cluster, Config, Error, Handle};
 /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// // In a `#[tokio::test(start_paused = true)]`:
-/// let mut cluster = TestCluster::start(3, async |node: &Cluster| node.kv("kv").await).await?;
+/// let mut cluster =
+///     TestCluster::start(3, async |node: &Cluster| node.kv("kv").await).await?;
 /// cluster.app(0).put("key", "value").await?;
 /// cluster.crash(0).await;
 /// assert!(cluster.app(1).get("key").await?.is_some());

@@ -16,7 +16,9 @@ use crate::view::Zone;
 /// assert!(levels.intersects());
 /// assert_eq!((levels.reads_tolerate(), levels.writes_tolerate()), (Some(1), Some(1)));
 /// // Overlapping quorums alone are not linearizable.
-/// assert!(!levels.linearizable(Manner::LastWriter) && levels.linearizable(Manner::Register));
+/// assert!(
+///     !levels.linearizable(Manner::LastWriter) && levels.linearizable(Manner::Register)
+/// );
 ///
 /// let (here, there) = (Zone::new(1), Zone::new(2));
 /// let shape = Shape::new([(here, 3), (there, 3)]);

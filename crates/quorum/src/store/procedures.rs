@@ -22,7 +22,10 @@ impl Store {
     ///     .keyspace(PROFILES, Keyspace::LAST_WRITER)
     ///     .keyspace(FLAGS, Keyspace::REGISTER)
     ///     .keyspace(USERNAMES, Keyspace::CONSENSUS);
-    /// let new = Store::builder(transport, MemoryStorage::drawn()?, config).seeds([seed]).start().await?;
+    /// let new = Store::builder(transport, MemoryStorage::drawn()?, config)
+    ///     .seeds([seed])
+    ///     .start()
+    ///     .await?;
     /// assert_eq!(new.add_node(4).await?.view.members.len(), 4);
     /// # Ok(()) }
     /// ```

@@ -11,7 +11,8 @@ use crate::{Error, Token};
 /// ```
 #[doc = include_str!("doctest_setup.txt")]
 /// let session = store.session();
-/// store.last_writer(PROFILES)?.at(Level::ONE).in_session(&session).put("alice", "admin").await?;
+/// let writer = store.last_writer(PROFILES)?.at(Level::ONE).in_session(&session);
+/// writer.put("alice", "admin").await?;
 ///
 /// // The token carries the session to another node.
 /// let resumed = Session::from_token(session.token());
@@ -46,7 +47,8 @@ impl Session {
     /// ```
     #[doc = include_str!("doctest_setup.txt")]
     /// let session = store.session().strict();
-    /// store.last_writer(PROFILES)?.at(Level::ONE).in_session(&session).put("alice", "admin").await?;
+    /// let writer = store.last_writer(PROFILES)?.at(Level::ONE).in_session(&session);
+    /// writer.put("alice", "admin").await?;
     /// # Ok(()) }
     /// ```
     #[must_use]

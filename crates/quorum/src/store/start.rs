@@ -97,7 +97,10 @@ impl Builder {
     /// # let network = quorate_transport::MemoryNetwork::new(ClusterId::new(1));
     /// # let (transport, storage) = (std::sync::Arc::new(network.join(NodeId::new(1))), MemoryStorage::drawn()?);
     /// let config = Config::for_node(1).keyspace(KeyspaceId::new(1), Keyspace::LAST_WRITER);
-    /// let store = Store::builder(transport, storage, config).seed(Seed::new("memory:1", 1)).start().await?;
+    /// let store = Store::builder(transport, storage, config)
+    ///     .seed(Seed::new("memory:1", 1))
+    ///     .start()
+    ///     .await?;
     /// store.ready().await?;
     /// # Ok(()) }
     /// ```

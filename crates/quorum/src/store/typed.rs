@@ -49,7 +49,10 @@ use crate::Context;
 ///     age: u8,
 /// }
 ///
-/// let profiles = store.last_writer(PROFILES)?.typed::<Profile>().schema(quorate_quorum::Schema::exact());
+/// let profiles = store
+///     .last_writer(PROFILES)?
+///     .typed::<Profile>()
+///     .schema(quorate_quorum::Schema::exact());
 /// profiles.put("alice", &Profile { age: 30 }).await?;
 /// assert_eq!(profiles.get("alice").await?, Some(Profile { age: 30 }));
 /// # Ok(()) }

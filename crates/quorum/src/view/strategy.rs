@@ -59,7 +59,8 @@ impl std::fmt::Debug for dyn Strategy {
 /// let members = (1..=5).map(|node| Member::new(NodeId::new(node)));
 /// let mut config = Config::new(NodeId::new(1), View::new(3, members));
 /// config.strategy = Box::new(Placed::by(|members: &[Member]| {
-///     Ring::new(members.iter().map(|member| member.node)).expect("each member is named once")
+///     Ring::new(members.iter().map(|member| member.node))
+///         .expect("each member is named once")
 /// }));
 /// ```
 #[doc(alias = "consistent hashing")]

@@ -43,7 +43,10 @@ impl<S: StateMachine> Node<S> {
     ///
     /// use quorate_raft::{Node, ReadError, StateMachine};
     ///
-    /// async fn has_passed(node: &Node<impl StateMachine>, expiry: SystemTime) -> Result<bool, ReadError> {
+    /// async fn has_passed(
+    ///     node: &Node<impl StateMachine>,
+    ///     expiry: SystemTime,
+    /// ) -> Result<bool, ReadError> {
     ///     node.read_with_context(move |_state, context| context.time() >= expiry).await
     /// }
     /// ```

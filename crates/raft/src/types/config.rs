@@ -27,7 +27,8 @@ use crate::types::seed::Seed;
 /// use std::time::Duration;
 /// use quorate_raft::Config;
 ///
-/// let mut config = Config::new(1).members([(1, "db1:7000"), (2, "db2:7000"), (3, "db3:7000")]);
+/// let mut config =
+///     Config::new(1).members([(1, "db1:7000"), (2, "db2:7000"), (3, "db3:7000")]);
 /// config.election_timeout_min = Duration::from_secs(1);
 /// config.election_timeout_max = Duration::from_secs(2);
 /// config.check()?;
@@ -41,7 +42,11 @@ use crate::types::seed::Seed;
 ///
 /// ```toml
 /// node = 1
-/// members = [{ node = 1, address = "db1:7000" }, { node = 2, address = "db2:7000" }, { node = 3, address = "db3:7000" }]
+/// members = [
+///   { node = 1, address = "db1:7000" },
+///   { node = 2, address = "db2:7000" },
+///   { node = 3, address = "db3:7000" },
+/// ]
 /// election_timeout_min = "1s"
 /// election_timeout_max = "2s"
 /// ```
@@ -50,7 +55,10 @@ use crate::types::seed::Seed;
 ///
 /// ```toml
 /// node = 1
-/// seed = { addresses = ["db.example.org:7000"], size = 3, autopilot = { remove_after = "10m" } }
+/// [seed]
+/// addresses = ["db.example.org:7000"]
+/// size = 3
+/// autopilot = { remove_after = "10m" }
 /// ```
 ///
 /// `members` acts as [`Config::members`]. A config is saved with the fields that it sets instead: `bootstrap`, a list of
@@ -409,7 +417,10 @@ impl Config {
     /// ```
     /// let mut config = quorate_raft::Config::new(1);
     /// config.format_version = 3;
-    /// assert_eq!(config.check().unwrap_err().to_string(), "format_version: must be 1 or 2, but is 3");
+    /// assert_eq!(
+    ///     config.check().unwrap_err().to_string(),
+    ///     "format_version: must be 1 or 2, but is 3"
+    /// );
     /// ```
     ///
     /// # Errors

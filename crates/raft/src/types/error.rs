@@ -19,7 +19,8 @@ use crate::types::storage_error::StorageError;
 /// use quorate_raft::ProposeError;
 ///
 /// assert_eq!(ProposeError::NoLeader.outcome(), Outcome::NotDone); // safe to retry
-/// assert_eq!(ProposeError::TimedOut.outcome(), Outcome::Unknown); // a retry may apply it twice
+/// // A retry may apply it twice.
+/// assert_eq!(ProposeError::TimedOut.outcome(), Outcome::Unknown);
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]

@@ -14,7 +14,12 @@ use crate::{ConfigError, Rate};
 /// use quorate_resilience::Time;
 ///
 /// let mut aimd = Aimd::new(AimdConfig { initial: 19, ..AimdConfig::default() })?;
-/// let success = LimitSample { began: Time::ZERO, now: Time::from_millis(10), in_flight: 19, dropped: false };
+/// let success = LimitSample {
+///     began: Time::ZERO,
+///     now: Time::from_millis(10),
+///     in_flight: 19,
+///     dropped: false,
+/// };
 /// aimd.sample(&success);
 /// assert_eq!(aimd.limit(), 20);
 /// aimd.sample(&LimitSample { dropped: true, ..success });

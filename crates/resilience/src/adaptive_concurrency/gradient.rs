@@ -11,12 +11,19 @@ use crate::{ConfigError, Rate};
 /// timeouts would become the average, and the limit would keep growing.
 ///
 /// ```
-/// use quorate_resilience::adaptive_concurrency::{Gradient, GradientConfig, LimitLaw, LimitSample};
+/// use quorate_resilience::adaptive_concurrency::{Gradient, GradientConfig};
+/// use quorate_resilience::adaptive_concurrency::{LimitLaw, LimitSample};
 /// use quorate_resilience::Time;
 ///
-/// let mut gradient = Gradient::new(GradientConfig { initial: 100, ..GradientConfig::default() })?;
+/// let mut gradient =
+///     Gradient::new(GradientConfig { initial: 100, ..GradientConfig::default() })?;
 /// let call = |millis| {
-///     LimitSample { began: Time::ZERO, now: Time::from_millis(millis), in_flight: 100, dropped: false }
+///     LimitSample {
+///         began: Time::ZERO,
+///         now: Time::from_millis(millis),
+///         in_flight: 100,
+///         dropped: false,
+///     }
 /// };
 /// (0..10).for_each(|_| gradient.sample(&call(10)));
 /// assert!(gradient.limit() > 100, "steady latency raises the limit");

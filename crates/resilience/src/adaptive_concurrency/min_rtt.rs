@@ -19,10 +19,12 @@ use crate::{ConfigError, Rate};
 /// the limit does not grow it.
 ///
 /// ```
-/// use quorate_resilience::adaptive_concurrency::{LimitLaw, LimitSample, MinRtt, MinRttConfig};
+/// use quorate_resilience::adaptive_concurrency::{LimitLaw, LimitSample};
+/// use quorate_resilience::adaptive_concurrency::{MinRtt, MinRttConfig};
 /// use quorate_resilience::Time;
 ///
-/// let mut min_rtt = MinRtt::new(MinRttConfig { probe_calls: 5, ..MinRttConfig::default() })?;
+/// let mut min_rtt =
+///     MinRtt::new(MinRttConfig { probe_calls: 5, ..MinRttConfig::default() })?;
 /// let call = |n: u64| {
 ///     let (began, now) = (Time::from_millis(n * 10), Time::from_millis(n * 10 + 10));
 ///     LimitSample { began, now, in_flight: 3, dropped: false }

@@ -19,7 +19,12 @@ use crate::ConfigError;
 ///
 /// let mut vegas = Vegas::new(VegasConfig { initial: 20, ..VegasConfig::default() })?;
 /// let call = |millis| {
-///     LimitSample { began: Time::ZERO, now: Time::from_millis(millis), in_flight: 20, dropped: false }
+///     LimitSample {
+///         began: Time::ZERO,
+///         now: Time::from_millis(millis),
+///         in_flight: 20,
+///         dropped: false,
+///     }
 /// };
 /// vegas.sample(&call(10)); // Sets the baseline.
 /// vegas.sample(&call(10)); // No queue.

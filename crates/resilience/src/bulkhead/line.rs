@@ -75,8 +75,10 @@ impl Bulkhead {
 /// use quorate_resilience::clock::TokioClock;
 /// use quorate_resilience::{Pipeline, Stages};
 ///
-/// let bulkhead = Arc::new(Bulkhead::new(BulkheadConfig { limit: 1, ..BulkheadConfig::default() })?);
-/// let stages = Stages::new().timeout(Duration::from_secs(1)).bulkhead_line(bulkhead.clone());
+/// let bulkhead =
+///     Arc::new(Bulkhead::new(BulkheadConfig { limit: 1, ..BulkheadConfig::default() })?);
+/// let stages =
+///     Stages::new().timeout(Duration::from_secs(1)).bulkhead_line(bulkhead.clone());
 /// let database = Pipeline::new("database", TokioClock::new(), stages)?;
 /// let query = async || {
 ///     tokio::task::yield_now().await;
@@ -84,7 +86,8 @@ impl Bulkhead {
 /// };
 ///
 /// // The second call waits in the queue while the first holds the only permit.
-/// let (first, second) = tokio::join!(database.call(|_| query()), database.call(|_| query()));
+/// let (first, second) =
+///     tokio::join!(database.call(|_| query()), database.call(|_| query()));
 /// assert_eq!((first?, second?), (1, 0));
 /// # Ok(()) }
 /// ```

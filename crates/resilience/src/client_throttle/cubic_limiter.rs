@@ -23,7 +23,8 @@ use crate::{Ended, Gate, GateKind, Pass, Rejected, RejectedBy};
 ///
 /// let clock = ManualClock::new();
 /// let limiter = Arc::new(CubicLimiter::new(clock.now(), Duration::from_secs(5)));
-/// let users = Pipeline::new("users", clock.clone(), Stages::new().cubic(limiter.clone())).expect("valid stages");
+/// let users = Pipeline::new("users", clock.clone(), Stages::new().cubic(limiter.clone()))
+///     .expect("valid stages");
 /// let judge = |result: &Result<(), u16>| match result {
 ///     Ok(()) => Verdict::Success,
 ///     Err(429) => Verdict::Failure(Failure::new(Outcome::NotDone).for_load()),
@@ -33,10 +34,23 @@ use crate::{Ended, Gate, GateKind, Pass, Rejected, RejectedBy};
 /// };
 /// for _ in 0..100 {
 ///     clock.advance(Duration::from_millis(10));
-///     let _ = users.call_blocking_with(Default::default(), |_| Ok(()), judge, |pause| clock.advance(pause));
+///     let _ = users.call_blocking_with(
+///         Default::default(),
+///         |_| Ok(()),
+///         judge,
+///         |pause| clock.advance(pause),
+///     );
 /// }
-/// let _ = users.call_blocking_with(Default::default(), |_| Err(429), judge, |pause| clock.advance(pause));
-/// assert!(limiter.per_second().is_some_and(|rate| rate < 75.0), "70 % of the measured rate");
+/// let _ = users.call_blocking_with(
+///     Default::default(),
+///     |_| Err(429),
+///     judge,
+///     |pause| clock.advance(pause),
+/// );
+/// assert!(
+///     limiter.per_second().is_some_and(|rate| rate < 75.0),
+///     "70 % of the measured rate"
+/// );
 /// ```
 pub struct CubicLimiter {
     rate: Mutex<CubicRate>,

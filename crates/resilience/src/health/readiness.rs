@@ -27,7 +27,11 @@ use crate::sync::{Mutex, hold};
 /// assert_eq!(follower.current(), "starting");
 /// publisher.publish("ready");
 /// publisher.publish("draining");
-/// assert_eq!(follower.take_change(), Some("draining"), "only the latest value is delivered");
+/// assert_eq!(
+///     follower.take_change(),
+///     Some("draining"),
+///     "only the latest value is delivered"
+/// );
 /// assert_eq!(follower.take_change(), None);
 /// ```
 #[doc(alias("watch"))]

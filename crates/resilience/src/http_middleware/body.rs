@@ -20,7 +20,8 @@ pin_project! {
     /// use quorate_resilience::http_middleware::GuardedBody;
     ///
     /// let guard = Arc::new(());
-    /// let response = http::Response::new(String::from("hello")).map(|body| GuardedBody::new(body, guard.clone()));
+    /// let response = http::Response::new(String::from("hello"))
+    ///     .map(|body| GuardedBody::new(body, guard.clone()));
     /// assert_eq!(Arc::strong_count(&guard), 2);
     /// drop(response);
     /// assert_eq!(Arc::strong_count(&guard), 1);

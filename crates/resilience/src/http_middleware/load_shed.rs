@@ -48,10 +48,13 @@ impl LoadShedLayer {
     ///
     /// ```
     /// use std::{sync::Arc, time::Duration};
-    /// use quorate_resilience::{ShedLine, ShedQueueConfig, Stages, http_middleware::LoadShedLayer};
+    /// use quorate_resilience::load_shed::{ShedLine, ShedQueueConfig};
+    /// use quorate_resilience::{Stages, http_middleware::LoadShedLayer};
     ///
     /// let queue = Arc::new(ShedLine::new(100, ShedQueueConfig::default())?);
-    /// let layer = LoadShedLayer::with_stages(Stages::new().timeout(Duration::from_secs(5)).shedding(queue))?;
+    /// let layer = LoadShedLayer::with_stages(
+    ///     Stages::new().timeout(Duration::from_secs(5)).shedding(queue),
+    /// )?;
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     ///

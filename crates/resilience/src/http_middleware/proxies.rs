@@ -23,7 +23,10 @@ use super::forwarded;
 /// // The client made up the first entry. The proxy appended the second.
 /// headers.insert("x-forwarded-for", "192.0.2.1, 203.0.113.7".parse()?);
 /// assert_eq!(proxies.client_ip("10.1.2.3".parse()?, &headers).to_string(), "203.0.113.7");
-/// assert_eq!(proxies.client_ip("198.51.100.9".parse()?, &headers).to_string(), "198.51.100.9");
+/// assert_eq!(
+///     proxies.client_ip("198.51.100.9".parse()?, &headers).to_string(),
+///     "198.51.100.9"
+/// );
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[doc(alias("X-Forwarded-For", "real IP"))]

@@ -99,10 +99,12 @@ impl RateLimitLayer {
     /// Authenticate the key in an outer layer. Otherwise a client gets a new quota with each key that it makes up.
     ///
     /// ```
-    /// use quorate_resilience::{Quota, http_middleware::RateLimitLayer};
+    /// use quorate_resilience::http_middleware::RateLimitLayer;
+    /// use quorate_resilience::rate_limit::Quota;
     ///
     /// let quota = Quota::per_second(10, 20)?;
-    /// let layer = RateLimitLayer::per_key(quota, |request| request.headers.get("x-api-key").cloned());
+    /// let layer =
+    ///     RateLimitLayer::per_key(quota, |request| request.headers.get("x-api-key").cloned());
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn per_key<K: AsRef<[u8]>>(
@@ -131,9 +133,11 @@ impl RateLimitLayer {
     /// Exemptions add up. Do not decide by a header that any client can send.
     ///
     /// ```
-    /// use quorate_resilience::{Quota, http_middleware::RateLimitLayer};
+    /// use quorate_resilience::http_middleware::RateLimitLayer;
+    /// use quorate_resilience::rate_limit::Quota;
     ///
-    /// let layer = RateLimitLayer::per_ip(Quota::per_second(10, 20)?, |peer: &std::net::SocketAddr| *peer)
+    /// let quota = Quota::per_second(10, 20)?;
+    /// let layer = RateLimitLayer::per_ip(quota, |peer: &std::net::SocketAddr| *peer)
     ///     .exempt(|request| request.uri.path() == "/ready")
     ///     .exempt_networks(["192.168.0.0/16"])?;
     /// # Ok::<(), Box<dyn std::error::Error>>(())

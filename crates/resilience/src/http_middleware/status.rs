@@ -31,7 +31,7 @@ pub struct ByStatus;
 ///
 /// ```
 /// use quorate_resilience::http_middleware::{ByStatus, ClientLayer};
-/// use quorate_resilience::{Failure, Outcome, Verdict};
+/// use quorate_resilience::{Outcome, pipeline::Verdict, retry::Failure};
 ///
 /// let layer = ClientLayer::new().classify_with(|status, headers| match status.as_u16() {
 ///     // This service answers 409 before it does anything.

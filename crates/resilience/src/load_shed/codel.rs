@@ -16,7 +16,10 @@ use crate::ConfigError;
 /// let waited = Duration::from_millis(50);
 /// assert!(!codel.should_drop(Time::from_millis(0), waited), "it may be a burst");
 /// assert!(!codel.should_drop(Time::from_millis(99), waited));
-/// assert!(codel.should_drop(Time::from_millis(100), waited), "the delay lasted a full interval");
+/// assert!(
+///     codel.should_drop(Time::from_millis(100), waited),
+///     "the delay lasted a full interval"
+/// );
 /// ```
 ///
 /// # Guarantees

@@ -28,7 +28,10 @@ use crate::{ConfigError, Rejected, RejectedBy, clock};
 ///         dagor.queued(Time::from_millis(1), Duration::from_millis(50));
 ///     }
 /// }
-/// assert!(dagor.admit(Time::from_millis(2), Dagor::level(1, 99)).is_err(), "the lowest priority is shed");
+/// assert!(
+///     dagor.admit(Time::from_millis(2), Dagor::level(1, 99)).is_err(),
+///     "the lowest priority is shed"
+/// );
 /// assert!(dagor.admit(Time::from_millis(2), Dagor::level(1, 0)).is_ok());
 /// ```
 ///

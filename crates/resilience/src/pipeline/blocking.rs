@@ -24,7 +24,8 @@ impl<C: Clock> Pipeline<C> {
     /// use quorate_resilience::{Pipeline, Stages};
     ///
     /// let breaker = Arc::new(Breaker::new(BreakerConfig::default()).expect("valid config"));
-    /// let disk = Pipeline::new("disk", SystemClock, Stages::new().breaker(breaker)).expect("valid stages");
+    /// let disk = Pipeline::new("disk", SystemClock, Stages::new().breaker(breaker))
+    ///     .expect("valid stages");
     /// let read = disk.call_blocking(|_| Ok::<_, std::io::Error>(b"bytes"), std::thread::sleep);
     /// assert_eq!(read.expect("nothing failed"), b"bytes");
     /// ```

@@ -27,7 +27,8 @@ type BoxError = Box<dyn Error + Send + Sync>;
 ///
 /// let disk = Pipeline::new("disk", SystemClock, Stages::new())?;
 /// let save = |_| Err::<(), _>(io::Error::from(io::ErrorKind::StorageFull));
-/// let error = disk.call_blocking(save, std::thread::sleep).map_err(BoxCallError::from).unwrap_err();
+/// let error =
+///     disk.call_blocking(save, std::thread::sleep).map_err(BoxCallError::from).unwrap_err();
 /// assert!(error.source().is_some_and(|source| source.is::<io::Error>()));
 /// assert_eq!(error.outcome(), Outcome::Unknown);
 /// # Ok::<(), Box<dyn Error>>(())

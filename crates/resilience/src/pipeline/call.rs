@@ -248,7 +248,8 @@ where
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// let breaker = Arc::new(Breaker::new(BreakerConfig::default())?);
-    /// let users = Pipeline::new("users", TokioClock::new(), Stages::new().breaker(breaker.clone()))?;
+    /// let users =
+    ///     Pipeline::new("users", TokioClock::new(), Stages::new().breaker(breaker.clone()))?;
     /// let result = users.call(|_| async { Err(404) }).judged(classify).await;
     /// assert_eq!(result.unwrap_err().into_inner(), Some(404));
     /// assert_eq!(breaker.counts(users.clock().now()).failed, 0);

@@ -20,12 +20,16 @@ use crate::{Caller, Deadline, NoRetry, Rejected};
 /// use quorate_resilience::{Outcome, Pipeline, Stages};
 ///
 /// let limiter = Arc::new(RateLimiter::new(Quota::per_second(2, 1)?));
-/// let pipeline = Pipeline::new("users", ManualClock::new(), Stages::new().limiter(limiter))?;
+/// let pipeline =
+///     Pipeline::new("users", ManualClock::new(), Stages::new().limiter(limiter))?;
 /// let call = || pipeline.call_blocking(|_| Ok::<_, std::io::Error>(()), |_| {});
 /// call()?;
 /// let error = call().unwrap_err();
 /// assert_eq!(error.outcome(), Outcome::NotDone);
-/// assert_eq!(error.to_string(), "limiter: rejected before starting: rate limit exceeded; retry after 500ms");
+/// assert_eq!(
+///     error.to_string(),
+///     "limiter: rejected before starting: rate limit exceeded; retry after 500ms"
+/// );
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Clone, PartialEq, Eq)]
@@ -126,8 +130,12 @@ impl<E> CallError<E> {
     ///
     /// let disk = Pipeline::new("disk", SystemClock, Stages::new())?;
     /// let save = |_| Err::<(), _>(anyhow::Error::from(std::fmt::Error).context("saving"));
-    /// let error = disk.call_blocking(save, std::thread::sleep).map_err(CallError::boxed).unwrap_err();
-    /// assert_eq!(anyhow::Error::from(error).root_cause().to_string(), std::fmt::Error.to_string());
+    /// let error =
+    ///     disk.call_blocking(save, std::thread::sleep).map_err(CallError::boxed).unwrap_err();
+    /// assert_eq!(
+    ///     anyhow::Error::from(error).root_cause().to_string(),
+    ///     std::fmt::Error.to_string()
+    /// );
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn boxed(self) -> CallError<Box<dyn Error + Send + Sync>>
@@ -226,8 +234,10 @@ impl<E> CallError<E> {
 /// let breaker = || Arc::new(Breaker::new(BreakerConfig::default()).expect("valid config"));
 /// let (outer, inner) = (breaker(), breaker());
 /// inner.force_open(SystemClock.now());
-/// let inside = Pipeline::new("inside", SystemClock, Stages::new().breaker(inner)).expect("valid stages");
-/// let around = Pipeline::new("around", SystemClock, Stages::new().breaker(outer.clone())).expect("valid stages");
+/// let inside = Pipeline::new("inside", SystemClock, Stages::new().breaker(inner))
+///     .expect("valid stages");
+/// let around = Pipeline::new("around", SystemClock, Stages::new().breaker(outer.clone()))
+///     .expect("valid stages");
 /// let ask = |_| inside.call_blocking(|_| Ok::<_, std::io::Error>(()), |_| {});
 /// assert!(around.call_blocking_with(Default::default(), ask, ByCallError, |_| {}).is_err());
 /// assert_eq!(outer.counts(SystemClock.now()).failed, 0, "local rejections are not counted");

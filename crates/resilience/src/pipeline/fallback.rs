@@ -30,7 +30,8 @@ impl<C> Pipeline<C> {
     /// let clock = ManualClock::new();
     /// let good = LastGood::new(Duration::from_secs(60));
     /// good.store(clock.now(), Arc::new(1.07));
-    /// let rates = Arc::new(Pipeline::new("rates", clock.clone(), Stages::new()).expect("valid stages"));
+    /// let rates =
+    ///     Arc::new(Pipeline::new("rates", clock.clone(), Stages::new()).expect("valid stages"));
     /// let rates = rates.with_fallback(|error| good.get(clock.now()).ok_or(error));
     /// let answer = rates.call_blocking(|_| Err::<Arc<f64>, _>("no answer"), |_| {});
     /// assert_eq!(answer.as_deref(), Ok(&1.07));

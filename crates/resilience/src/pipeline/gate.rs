@@ -32,7 +32,8 @@ use crate::{
 ///     fn leave(&self, _ticket: u64, _began: Time, _now: Time, _ended: Ended) {}
 /// }
 ///
-/// let stages = Stages::new().gate("maintenance", Arc::new(Maintenance(AtomicBool::new(true))));
+/// let stages =
+///     Stages::new().gate("maintenance", Arc::new(Maintenance(AtomicBool::new(true))));
 /// let pipeline = Pipeline::new("users", SystemClock, stages)?;
 /// assert!(pipeline.call_blocking(|_| Ok::<_, ()>(()), std::thread::sleep).is_err());
 /// # Ok::<(), Box<dyn std::error::Error>>(())

@@ -16,7 +16,9 @@ use super::Pipeline;
 ///
 /// let registry = Registry::new(100);
 /// let stages = Stages::new().timeout(Duration::from_secs(1));
-/// registry.insert(Pipeline::new("users", SystemClock, stages).expect("valid stages")).expect("there is room");
+/// registry
+///     .insert(Pipeline::new("users", SystemClock, stages).expect("valid stages"))
+///     .expect("there is room");
 /// let users = registry.get("users").expect("it was put there");
 /// assert_eq!(users.stages(), ["timeout"]);
 /// ```

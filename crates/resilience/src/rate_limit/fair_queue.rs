@@ -15,7 +15,8 @@ use crate::{ConfigError, Rejected, RejectedBy};
 ///     queue.push(1, 1, call).expect("there is room");
 /// }
 /// queue.push(2, 1, 100).expect("there is room");
-/// let order: Vec<i32> = std::iter::from_fn(|| queue.pop()).map(|popped| popped.item).collect();
+/// let order: Vec<i32> =
+///     std::iter::from_fn(|| queue.pop()).map(|popped| popped.item).collect();
 /// assert_eq!(order, [0, 100, 1, 2]);
 /// ```
 ///

@@ -23,7 +23,10 @@ use crate::{ConfigError, Rejected, RejectedBy};
 /// let limiter = SlidingCounter::new(100, Duration::from_secs(1)).expect("valid config");
 /// assert!(limiter.check_n(Time::from_millis(999), 100).is_ok());
 /// assert!(limiter.check(Time::from_millis(1_000)).is_err(), "the boundary changes nothing");
-/// assert!(limiter.check_n(Time::from_millis(1_500), 50).is_ok(), "half of the window before is gone");
+/// assert!(
+///     limiter.check_n(Time::from_millis(1_500), 50).is_ok(),
+///     "half of the window before is gone"
+/// );
 /// ```
 ///
 /// # Guarantees

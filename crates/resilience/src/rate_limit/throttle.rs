@@ -20,7 +20,8 @@ use crate::{ConfigError, FairQueue, FairQueueConfig, Quota, RateLimiter, Rejecte
 /// use quorate_resilience::Time;
 ///
 /// let quota = Quota::per_second(10, 1).expect("valid config");
-/// let mut throttle = Throttle::new(quota, FairQueueConfig::default()).expect("valid config");
+/// let mut throttle =
+///     Throttle::new(quota, FairQueueConfig::default()).expect("valid config");
 /// let now = Time::from_millis(0);
 /// for call in ["a1", "a2", "a3"] {
 ///     throttle.push(now, 1, 1, Time::MAX, call).expect("there is room");

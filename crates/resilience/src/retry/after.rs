@@ -17,7 +17,10 @@ impl Hint {
     /// let wall_clock = Duration::from_secs(784_111_777 - 30);
     /// let after = |secs| Some(Hint::After(Duration::from_secs(secs)));
     /// assert_eq!(Hint::from_retry_after("120", wall_clock), after(120));
-    /// assert_eq!(Hint::from_retry_after("Sun, 06 Nov 1994 08:49:37 GMT", wall_clock), after(30));
+    /// assert_eq!(
+    ///     Hint::from_retry_after("Sun, 06 Nov 1994 08:49:37 GMT", wall_clock),
+    ///     after(30)
+    /// );
     /// ```
     pub fn from_retry_after(value: &str, wall_clock: Duration) -> Option<Self> {
         let value = value.trim_matches([' ', '\t']);

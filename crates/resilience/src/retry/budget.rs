@@ -24,7 +24,8 @@ use crate::{ConfigError, Quota, RateLimiter, clock};
 /// use quorate_resilience::retry::{BudgetConfig, RetryBudget};
 /// use quorate_resilience::Time;
 ///
-/// let config = BudgetConfig { percent: 20, reserve_per_second: 0, ..BudgetConfig::default() };
+/// let config =
+///     BudgetConfig { percent: 20, reserve_per_second: 0, ..BudgetConfig::default() };
 /// let budget = RetryBudget::new(config).expect("valid config");
 /// let now = Time::from_millis(1);
 /// (0..100).for_each(|_| budget.deposit(now));

@@ -20,7 +20,9 @@ use crate::{Clock, Timer, TokioClock, seed};
 /// use std::io::ErrorKind;
 /// use quorate_resilience::retry::retry_if;
 ///
-/// let user = retry_if(|| fetch_user(7), |error| error.kind() == ErrorKind::ConnectionRefused).await?;
+/// let user =
+///     retry_if(|| fetch_user(7), |error| error.kind() == ErrorKind::ConnectionRefused)
+///         .await?;
 /// # assert_eq!(user, "Ada");
 /// # Ok(()) }
 /// ```
@@ -58,7 +60,10 @@ impl RetryPolicy {
     /// use quorate_resilience::retry::{RetryConfig, RetryPolicy};
     ///
     /// let policy = RetryPolicy::new(RetryConfig { attempts: 5, ..RetryConfig::default() })?;
-    /// assert_eq!(policy.run_if(|| async { Err::<(), u16>(503) }, |status| *status >= 500).await, Err(503));
+    /// assert_eq!(
+    ///     policy.run_if(|| async { Err::<(), u16>(503) }, |status| *status >= 500).await,
+    ///     Err(503)
+    /// );
     /// # Ok(()) }
     /// ```
     ///

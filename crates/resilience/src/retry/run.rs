@@ -56,7 +56,8 @@ impl RetryPolicy {
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// use quorate_resilience::retry::{RetryConfig, RetryPolicy};
     ///
-    /// let policy = RetryPolicy::new(RetryConfig { attempts: 5, ..RetryConfig::default() })?.idempotent();
+    /// let policy =
+    ///     RetryPolicy::new(RetryConfig { attempts: 5, ..RetryConfig::default() })?.idempotent();
     /// let error = policy.run(|| async { Err::<(), _>("down") }).await.unwrap_err();
     /// assert_eq!(error.attempts(), 5);
     /// # Ok(()) }

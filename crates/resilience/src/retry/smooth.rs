@@ -14,7 +14,8 @@ use crate::Rate;
 /// use quorate_resilience::retry::{Rng, SmoothBackoff};
 ///
 /// let longest = Duration::from_secs(10);
-/// let mut backoff = SmoothBackoff::new(Duration::from_millis(100), longest, Rng::from_seed(7));
+/// let mut backoff =
+///     SmoothBackoff::new(Duration::from_millis(100), longest, Rng::from_seed(7));
 /// assert!((0..100).all(|_| backoff.next_pause() <= longest));
 /// ```
 #[derive(Clone, Debug)]

@@ -109,7 +109,8 @@ placement!(CassandraRing);
 /// use quorate_ring::{Location, NodeId};
 /// # fn main() -> Result<(), quorate_ring::Error> {
 /// let tokens = (1..=4u64).map(|node| (NodeId::new(node), vec![node as i64 * 1_000]));
-/// let places = (1..=4u64).map(|node| (NodeId::new(node), Location::new("dc1", format!("rack{}", node % 2))));
+/// let places = (1..=4u64)
+///     .map(|node| (NodeId::new(node), Location::new("dc1", format!("rack{}", node % 2))));
 /// let replicas = CassandraReplicas::new(CassandraRing::new(tokens)?, places)?;
 /// assert_eq!(replicas.owners(b"key", &[("dc1", 3)])?.len(), 3);
 /// # Ok(())

@@ -46,7 +46,8 @@ impl Default for MemoryConfig {
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// use quorate_transport::{ClusterId, MemoryNetwork, Message, NodeId, ProtocolId, SendError, Transport};
+/// use quorate_transport::{ClusterId, MemoryNetwork, Message, NodeId};
+/// use quorate_transport::{ProtocolId, SendError, Transport};
 ///
 /// let network = MemoryNetwork::new(ClusterId::new(1));
 /// let (a, b) = (NodeId::new(1), NodeId::new(2));

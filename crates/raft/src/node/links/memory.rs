@@ -39,7 +39,8 @@ use crate::types::message::Message;
 ///
 /// let hub = MemoryHub::new();
 /// let start = async |id: u64| {
-///     let (config, storage) = (Config::new(id).members([(1, "one"), (2, "two")]), Memory::new(u128::from(id)));
+///     let config = Config::new(id).members([(1, "one"), (2, "two")]);
+///     let storage = Memory::new(u128::from(id));
 ///     let links = Arc::new(hub.links(id));
 ///     Node::start_with(config, storage, Register::default(), links, Draws::random()?).await
 /// };

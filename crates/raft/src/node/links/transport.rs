@@ -61,12 +61,17 @@ pub const RAFT_PROTOCOL: ProtocolId = ProtocolId::new(0x0001);
 /// let groups = TransportGroups::new(Arc::new(network.join(NodeId::new(1))))?;
 /// let start = async |group: u64| {
 ///     let config = Config::new(1).group(group).members([(1, "memory:1")]);
-///     let (storage, links) = (Memory::new(u128::from(group)), Arc::new(groups.links(group)));
+///     let storage = Memory::new(u128::from(group));
+///     let links = Arc::new(groups.links(group));
 ///     Node::start_with(config, storage, Register::default(), links, Draws::random()?).await
 /// };
 /// let (users, orders) = (start(1).await?, start(2).await?);
 /// users.propose("Ada").await?;
-/// assert_eq!(orders.read(|register| register.0.clone()).await?, "", "each group has its own log");
+/// assert_eq!(
+///     orders.read(|register| register.0.clone()).await?,
+///     "",
+///     "each group has its own log"
+/// );
 /// # Ok(()) }
 /// ```
 #[doc(alias = "multi-raft")]

@@ -23,8 +23,11 @@ use crate::types::wire::reader::{Reader, ReaderExt};
 /// [`restore_file`](Backup::restore_file) use the same files without holding the state in memory.
 ///
 /// ```no_run
-/// # #[cfg(feature = "wal")]
-/// quorate_raft::recovery::Backup::load("monday.backup")?.restore(quorate_raft::Log::open("new-data")?, 1)?;
+/// # #[cfg(feature = "wal")] {
+/// use quorate_raft::{Log, recovery::Backup};
+///
+/// Backup::load("monday.backup")?.restore(Log::open("new-data")?, 1)?;
+/// # }
 /// # Ok::<(), quorate_raft::recovery::RecoveryError>(())
 /// ```
 #[derive(Clone, PartialEq, Eq)]

@@ -9,7 +9,9 @@ use quorate_core::config::duration;
 /// use quorate_raft::seed::Autopilot;
 /// use quorate_raft::{Config, Seed};
 ///
-/// let seed = Seed::new("db.example.org:7000", 3).with_zone("eu-1a").with_autopilot(Autopilot::default());
+/// let seed = Seed::new("db.example.org:7000", 3)
+///     .with_zone("eu-1a")
+///     .with_autopilot(Autopilot::default());
 /// Config::new(1).seed(seed).check()?;
 /// # Ok::<(), quorate_raft::error::SettingError>(())
 /// ```

@@ -11,7 +11,8 @@ use quorate_core::schema::Author;
 ///
 /// let pages: Vec<Arc<[u8]>> = vec![Arc::from(&b"first"[..]), Arc::from(&b"second"[..])];
 /// let view = pages.clone(); // copies no page
-/// let writer = SnapshotWriter::new(move |out| view.iter().try_for_each(|page| out.write_all(page)));
+/// let writer =
+///     SnapshotWriter::new(move |out| view.iter().try_for_each(|page| out.write_all(page)));
 /// assert_eq!(writer.into_bytes()?, "firstsecond");
 /// # Ok::<(), std::io::Error>(())
 /// ```

@@ -29,7 +29,8 @@ use crate::{
 /// use quorate_resilience::timeout::Deadline;
 ///
 /// let quota = Quota::per_second(100, 10)?;
-/// let throttle = Arc::new(SharedThrottle::new(ManualClock::new(), quota, FairQueueConfig::default())?);
+/// let throttle =
+///     Arc::new(SharedThrottle::new(ManualClock::new(), quota, FairQueueConfig::default())?);
 /// let tenant = 7;
 /// throttle.admit(tenant, 1, Deadline::NEVER).await?;
 /// // ... do the work ...

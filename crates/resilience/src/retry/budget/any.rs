@@ -17,7 +17,9 @@ use crate::Failure;
 /// use quorate_resilience::retry::{RetryConfig, RetryPolicy, ThrottleBudget};
 ///
 /// let budget = Arc::new(ThrottleBudget::new(10, 100).expect("valid config"));
-/// let retries = RetryPolicy::new(RetryConfig::default()).expect("valid config").with_budget(budget.clone());
+/// let retries = RetryPolicy::new(RetryConfig::default())
+///     .expect("valid config")
+///     .with_budget(budget.clone());
 /// let hedges = HedgePolicy::new(HedgeConfig::default(), budget).expect("valid config");
 /// # let _ = (retries, hedges);
 /// ```
