@@ -173,6 +173,49 @@ impl<S: TimeSource> BoundedClock<S> {
         Ok(clock)
     }
 
+    /// Returns the current uncertainty interval.
+    pub fn now(&self) -> Interval {
+        self.tell().0
+    }
+
+    /// Waits until `time` has definitely passed (Spanner's commit wait).
+    ///
+    /// Use `now().latest()` as a transaction's timestamp and reply only after this wait. Its timestamp then exceeds
+    /// that of each transaction acknowledged before it began, on any node (external consistency).
+    ///
+    /// `sleep` is the runtime's sleep function, such as `tokio::time::sleep`.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::WaitTooLong`] if the remaining wait exceeds [`BoundedConfig::wait_max`]. This can also happen
+    ///   mid-wait, if the source steps back or its error grows.
+    /// - [`Error::Stalled`] if the call has slept for `wait_max` and `time` has still not passed. Each sleep lasts at
+    ///   least an eighth of the total so far, so a stopped source is detected within 300 sleeps.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe. Call it again with the same `time`.
+    pub async fn commit_wait<F: Future<Output = ()>>(
+        &self,
+        time: Time,
+        mut sleep: impl FnMut(Duration) -> F,
+    ) -> Result<(), Error> {
+        let mut slept = Duration::ZERO;
+        while let Some(wait) = self.until_after(time) {
+            if wait > self.wait_max {
+                return Err(Error::WaitTooLong { until: time, wait, limit: self.wait_max });
+            }
+            let left = self.wait_max - slept;
+            if left.is_zero() {
+                return Err(Error::Stalled);
+            }
+            let wait = wait.max(slept / 8).min(left);
+            sleep(wait).await;
+            slept += wait;
+        }
+        Ok(())
+    }
+
     /// Records that the source has just been synchronised to within `error` (capped at one day). Call it after each
     /// forward or backward step of the source. Until then, intervals use the previous error.
     ///
@@ -185,11 +228,6 @@ impl<S: TimeSource> BoundedClock<S> {
         _ = self.stated.fetch_update(Ordering::Release, Ordering::Relaxed, next);
         let origin = error.saturating_sub_unsigned(self.drift_at(self.source.reading()));
         self.origin.0.store(origin as u64, Ordering::Release);
-    }
-
-    /// Returns the current uncertainty interval.
-    pub fn now(&self) -> Interval {
-        self.tell().0
     }
 
     /// Returns the interval, the reading and the error in nanoseconds. The lower bound may come from an earlier call.
@@ -230,44 +268,6 @@ impl<S: TimeSource> BoundedClock<S> {
                 / u128::from(MILLION - 2 * self.drift_ppm);
             wait.saturating_add(Duration::from_nanos(u64::try_from(drift + 1).unwrap_or(u64::MAX)))
         })
-    }
-
-    /// Waits until `time` has definitely passed (Spanner's commit wait).
-    ///
-    /// Use `now().latest()` as a transaction's timestamp and reply only after this wait. Its timestamp then exceeds
-    /// that of each transaction acknowledged before it began, on any node (external consistency).
-    ///
-    /// `sleep` is the runtime's sleep function, such as `tokio::time::sleep`.
-    ///
-    /// # Errors
-    ///
-    /// - [`Error::WaitTooLong`] if the remaining wait exceeds [`BoundedConfig::wait_max`]. This can also happen
-    ///   mid-wait, if the source steps back or its error grows.
-    /// - [`Error::Stalled`] if the call has slept for `wait_max` and `time` has still not passed. Each sleep lasts at
-    ///   least an eighth of the total so far, so a stopped source is detected within 300 sleeps.
-    ///
-    /// # Cancel safety
-    ///
-    /// Cancel safe. Call it again with the same `time`.
-    pub async fn commit_wait<F: Future<Output = ()>>(
-        &self,
-        time: Time,
-        mut sleep: impl FnMut(Duration) -> F,
-    ) -> Result<(), Error> {
-        let mut slept = Duration::ZERO;
-        while let Some(wait) = self.until_after(time) {
-            if wait > self.wait_max {
-                return Err(Error::WaitTooLong { until: time, wait, limit: self.wait_max });
-            }
-            let left = self.wait_max - slept;
-            if left.is_zero() {
-                return Err(Error::Stalled);
-            }
-            let wait = wait.max(slept / 8).min(left);
-            sleep(wait).await;
-            slept += wait;
-        }
-        Ok(())
     }
 
     /// Returns a consistent reading and error in nanoseconds. A reading from before a step, paired with the error from

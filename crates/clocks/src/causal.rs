@@ -1,11 +1,13 @@
 //! Causal broadcast (Birman, Schiper and Stephenson 1991, "Lightweight Causal and Atomic Group Multicast").
 
-mod advance;
+// Rustdoc lists the methods of `CausalBuffer` in the order of these modules. The blank lines keep rustfmt from sorting them.
 mod buffer;
-mod message;
 mod missing;
-mod received;
 mod retire;
+
+mod advance;
+mod message;
+mod received;
 
 pub use buffer::{CausalBuffer, CausalConfig};
 pub use message::CausalMessage;

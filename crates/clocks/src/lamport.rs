@@ -95,24 +95,6 @@ impl LamportClock {
         Self::resume(node, 0)
     }
 
-    /// Creates a clock that continues after `time`.
-    pub const fn resume(node: NodeId, time: u64) -> Self {
-        Self { node, time, step_max: Self::STEP_MAX }
-    }
-
-    /// Sets how far ahead of the clock a received timestamp may be. A small limit stops a faulty peer from exhausting
-    /// the counter. A large one lets a new node join a long-running cluster.
-    #[must_use]
-    pub const fn step_max(mut self, steps: u64) -> Self {
-        self.step_max = steps;
-        self
-    }
-
-    /// The time of the latest event; zero before the first.
-    pub const fn time(&self) -> u64 {
-        self.time
-    }
-
     /// Issues a timestamp for a local or send event.
     ///
     /// # Errors
@@ -131,6 +113,24 @@ impl LamportClock {
     pub fn receive(&mut self, received: LamportStamp) -> Result<LamportStamp, Error> {
         self.time = step(self.time, received.time, self.step_max)?;
         Ok(LamportStamp { time: self.time, node: self.node })
+    }
+
+    /// Creates a clock that continues after `time`.
+    pub const fn resume(node: NodeId, time: u64) -> Self {
+        Self { node, time, step_max: Self::STEP_MAX }
+    }
+
+    /// Sets how far ahead of the clock a received timestamp may be. A small limit stops a faulty peer from exhausting
+    /// the counter. A large one lets a new node join a long-running cluster.
+    #[must_use]
+    pub const fn step_max(mut self, steps: u64) -> Self {
+        self.step_max = steps;
+        self
+    }
+
+    /// The time of the latest event; zero before the first.
+    pub const fn time(&self) -> u64 {
+        self.time
     }
 
     /// Encodes the last timestamp (16 bytes) and [`step_max`](Self::step_max) (8 bytes), big-endian.
@@ -183,23 +183,6 @@ impl SharedLamportClock {
         Self::resume(node, 0)
     }
 
-    /// Creates a clock that continues after `time`.
-    pub fn resume(node: NodeId, time: u64) -> Self {
-        Self { time: Alone::new(time), node, step_max: LamportClock::STEP_MAX }
-    }
-
-    /// Sets how far ahead a received timestamp may be; see [`LamportClock::step_max`].
-    #[must_use]
-    pub fn step_max(mut self, steps: u64) -> Self {
-        self.step_max = steps;
-        self
-    }
-
-    /// The time of the latest event; zero before the first.
-    pub fn time(&self) -> u64 {
-        self.time.0.load(Ordering::Relaxed)
-    }
-
     /// Issues a timestamp for a local or send event.
     ///
     /// # Errors
@@ -216,6 +199,23 @@ impl SharedLamportClock {
     /// [`Error::StepTooFar`] if `received` is more than [`step_max`](Self::step_max) ahead, or [`Error::Exhausted`].
     pub fn receive(&self, received: LamportStamp) -> Result<LamportStamp, Error> {
         self.advance(|time| step(time, received.time, self.step_max))
+    }
+
+    /// Creates a clock that continues after `time`.
+    pub fn resume(node: NodeId, time: u64) -> Self {
+        Self { time: Alone::new(time), node, step_max: LamportClock::STEP_MAX }
+    }
+
+    /// Sets how far ahead a received timestamp may be; see [`LamportClock::step_max`].
+    #[must_use]
+    pub fn step_max(mut self, steps: u64) -> Self {
+        self.step_max = steps;
+        self
+    }
+
+    /// The time of the latest event; zero before the first.
+    pub fn time(&self) -> u64 {
+        self.time.0.load(Ordering::Relaxed)
     }
 
     // Relaxed is enough: all threads see one modification order of an atomic, and a stamp guards no other memory.

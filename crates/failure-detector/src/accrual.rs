@@ -48,6 +48,24 @@ impl PhiAccrual {
         Self::validated(PhiConfig::akka(), THRESHOLD)
     }
 
+    /// Records a heartbeat that arrived now.
+    pub fn heartbeat(&mut self) {
+        self.heartbeat_at(now());
+    }
+
+    /// Whether φ is below the threshold.
+    ///
+    /// As in Akka, this is true before the first heartbeat. To also detect a peer that never sends one, call
+    /// [`heartbeat`](Self::heartbeat) once when you start watching it.
+    pub fn is_available(&self) -> bool {
+        self.is_available_at(now())
+    }
+
+    /// The current suspicion level φ: finite, non-negative, and zero before the first heartbeat.
+    pub fn phi(&self) -> f64 {
+        self.phi_at(now())
+    }
+
     /// Creates a detector that initially expects one heartbeat per `interval`.
     ///
     /// # Errors
@@ -68,11 +86,6 @@ impl PhiAccrual {
             .every(config.first_interval)
             .validate()?;
         Ok(Self::validated(config.with_threshold(threshold), threshold))
-    }
-
-    /// Records a heartbeat that arrived now.
-    pub fn heartbeat(&mut self) {
-        self.heartbeat_at(now());
     }
 
     /// Records a heartbeat that arrived `at`. It is ignored unless it is later than the previous one.
@@ -101,9 +114,9 @@ impl PhiAccrual {
         self.heard = Some((first, at));
     }
 
-    /// The current suspicion level φ: finite, non-negative, and zero before the first heartbeat.
-    pub fn phi(&self) -> f64 {
-        self.phi_at(now())
+    /// Like [`is_available`](Self::is_available), at the given time.
+    pub fn is_available_at(&self, at: Instant) -> bool {
+        self.phi_at(at) < self.threshold
     }
 
     /// Like [`phi`](Self::phi), at the given time.
@@ -111,19 +124,6 @@ impl PhiAccrual {
         self.heard.map_or(0.0, |(first, _)| {
             self.detector.suspicion(Time::ZERO + at.saturating_duration_since(first))
         })
-    }
-
-    /// Whether φ is below the threshold.
-    ///
-    /// As in Akka, this is true before the first heartbeat. To also detect a peer that never sends one, call
-    /// [`heartbeat`](Self::heartbeat) once when you start watching it.
-    pub fn is_available(&self) -> bool {
-        self.is_available_at(now())
-    }
-
-    /// Like [`is_available`](Self::is_available), at the given time.
-    pub fn is_available_at(&self, at: Instant) -> bool {
-        self.phi_at(at) < self.threshold
     }
 
     /// Whether a heartbeat has been recorded.

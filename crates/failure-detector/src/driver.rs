@@ -122,24 +122,9 @@ impl FailureDetector {
         self.shared.watch(node)
     }
 
-    /// Stops watching `node` and closes its [`follow`](Self::follow) channels. Returns whether it was watched.
-    #[doc(alias("unwatch"))]
-    pub fn forget(&self, node: NodeId) -> bool {
-        self.shared.forget(node)
-    }
-
-    /// Reports a pause during which the local clocks also stopped, so that peers are not suspected for it.
-    ///
-    /// This is only needed when a virtual machine was paused or migrated. Process pauses and system suspend are
-    /// detected automatically. `by` is capped at one year.
-    #[doc(alias("VM pause"))]
-    pub fn stood_still(&self, by: Duration) {
-        self.shared.stood_still(by.min(PAUSE_MAX));
-    }
-
-    /// Whether the detector's task is still running.
-    pub fn is_running(&self) -> bool {
-        self.shared.lock().is_running()
+    /// Subscribes to future status changes of all peers.
+    pub fn events(&self) -> Events {
+        Events(self.shared.lock().subscribe())
     }
 
     /// The peer's status, or `None` if it is not watched.
@@ -152,26 +137,10 @@ impl FailureDetector {
         self.shared.lock().watcher.peers().collect()
     }
 
-    /// Subscribes to a peer's latest status. Returns `None` if it is not watched.
-    #[doc(alias("subscribe"))]
-    pub fn follow(&self, node: NodeId) -> Option<watch::Receiver<Status>> {
-        self.shared.lock().follow(node)
-    }
-
-    /// Subscribes to future status changes of all peers.
-    pub fn events(&self) -> Events {
-        Events(self.shared.lock().subscribe())
-    }
-
-    /// The peer's observed detection time and false positives, or `None` if it is not watched.
-    pub fn quality(&self, node: NodeId) -> Option<Quality> {
-        self.shared.lock().watcher.quality(node)
-    }
-
-    /// The peer's current suspicion level in the detector's unit, or `None` if it is not watched.
-    pub fn suspicion(&self, node: NodeId) -> Option<f64> {
-        let now = self.shared.now();
-        self.shared.lock().watcher.monitor(node).map(|monitor| monitor.suspicion(now))
+    /// Stops watching `node` and closes its [`follow`](Self::follow) channels. Returns whether it was watched.
+    #[doc(alias("unwatch"))]
+    pub fn forget(&self, node: NodeId) -> bool {
+        self.shared.forget(node)
     }
 
     /// Wraps a transport so that application traffic proves liveness and suppresses heartbeats.
@@ -189,6 +158,37 @@ impl FailureDetector {
     #[doc(alias("heartbeat suppression"))]
     pub fn observe(&self, transport: Arc<dyn Transport>) -> Observed {
         Observed::new(transport, self.shared.clone())
+    }
+
+    /// Reports a pause during which the local clocks also stopped, so that peers are not suspected for it.
+    ///
+    /// This is only needed when a virtual machine was paused or migrated. Process pauses and system suspend are
+    /// detected automatically. `by` is capped at one year.
+    #[doc(alias("VM pause"))]
+    pub fn stood_still(&self, by: Duration) {
+        self.shared.stood_still(by.min(PAUSE_MAX));
+    }
+
+    /// Whether the detector's task is still running.
+    pub fn is_running(&self) -> bool {
+        self.shared.lock().is_running()
+    }
+
+    /// Subscribes to a peer's latest status. Returns `None` if it is not watched.
+    #[doc(alias("subscribe"))]
+    pub fn follow(&self, node: NodeId) -> Option<watch::Receiver<Status>> {
+        self.shared.lock().follow(node)
+    }
+
+    /// The peer's observed detection time and false positives, or `None` if it is not watched.
+    pub fn quality(&self, node: NodeId) -> Option<Quality> {
+        self.shared.lock().watcher.quality(node)
+    }
+
+    /// The peer's current suspicion level in the detector's unit, or `None` if it is not watched.
+    pub fn suspicion(&self, node: NodeId) -> Option<f64> {
+        let now = self.shared.now();
+        self.shared.lock().watcher.monitor(node).map(|monitor| monitor.suspicion(now))
     }
 
     /// Returns a 14-byte heartbeat to attach to a message that you send to `to` immediately, outside a [`Transport`].

@@ -132,6 +132,17 @@ impl Monitor {
         self.hear(now, boot, Heartbeat::new(seq))
     }
 
+    /// Whether `now` has reached the [`deadline`](Self::deadline).
+    #[doc(alias("is_available", "is_alive"))]
+    pub fn is_suspected(&self, now: Time) -> bool {
+        now.max(self.now) >= self.deadline
+    }
+
+    /// When the peer becomes suspected unless something arrives first. The value is cached.
+    pub const fn deadline(&self) -> Time {
+        self.deadline
+    }
+
     /// Records a [`Heartbeat`], taking its suppression and piggybacking fields into account.
     pub fn hear(&mut self, now: Time, boot: BootId, heartbeat: Heartbeat) -> Heard {
         let heartbeat = if now < self.now { heartbeat.out_of_time() } else { heartbeat };
@@ -205,17 +216,6 @@ impl Monitor {
             self.named_until = self.deadline;
         }
         Heard::Counted
-    }
-
-    /// When the peer becomes suspected unless something arrives first. The value is cached.
-    pub const fn deadline(&self) -> Time {
-        self.deadline
-    }
-
-    /// Whether `now` has reached the [`deadline`](Self::deadline).
-    #[doc(alias("is_available", "is_alive"))]
-    pub fn is_suspected(&self, now: Time) -> bool {
-        now.max(self.now) >= self.deadline
     }
 
     /// The detector's suspicion, in its unit: φ for [`Aim::MistakesPerHour`](crate::Aim::MistakesPerHour), seconds of silence

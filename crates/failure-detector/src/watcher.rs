@@ -120,17 +120,6 @@ impl Watcher {
         })
     }
 
-    /// Sets the run number (default 0), which distinguishes successive watchers in one process incarnation.
-    ///
-    /// Increment it for each new watcher, wrapping after 65,535. Otherwise peers discard the restarted sequence numbers
-    /// as duplicates and suspect this node. The run occupies the top 16 bits of a sequence number; the other 48 last
-    /// for thousands of years.
-    #[must_use]
-    pub const fn numbered_in_run(mut self, run: u16) -> Self {
-        self.run = (run as u64) << RUN_SHIFT;
-        self
-    }
-
     /// Starts monitoring `node` and sending it heartbeats. Has no effect if it is already watched.
     ///
     /// # Errors
@@ -170,6 +159,27 @@ impl Watcher {
         true
     }
 
+    /// The peer's status, or `None` if it is not watched.
+    pub fn status(&self, node: NodeId) -> Option<Status> {
+        self.peer(node).map(|peer| peer.status)
+    }
+
+    /// The watched peers and their statuses, in node ID order.
+    pub fn peers(&self) -> impl Iterator<Item = (NodeId, Status)> + '_ {
+        self.places.keys().filter_map(|node| Some((*node, self.status(*node)?)))
+    }
+
+    /// Sets the run number (default 0), which distinguishes successive watchers in one process incarnation.
+    ///
+    /// Increment it for each new watcher, wrapping after 65,535. Otherwise peers discard the restarted sequence numbers
+    /// as duplicates and suspect this node. The run occupies the top 16 bits of a sequence number; the other 48 last
+    /// for thousands of years.
+    #[must_use]
+    pub const fn numbered_in_run(mut self, run: u16) -> Self {
+        self.run = (run as u64) << RUN_SHIFT;
+        self
+    }
+
     /// Stops watching all peers and frees their memory.
     #[cfg(feature = "tokio")]
     pub(crate) fn forget_all(&mut self) {
@@ -180,11 +190,6 @@ impl Watcher {
         self.wheel = Wheel::new(self.now, self.config.interval / SLOTS_PER_INTERVAL);
     }
 
-    /// The peer's status, or `None` if it is not watched.
-    pub fn status(&self, node: NodeId) -> Option<Status> {
-        self.peer(node).map(|peer| peer.status)
-    }
-
     /// The peer's [`Monitor`], or `None` if it is not watched.
     pub fn monitor(&self, node: NodeId) -> Option<&Monitor> {
         self.peer(node).map(|peer| &peer.monitor)
@@ -193,11 +198,6 @@ impl Watcher {
     /// The peer's observed detection time and false positives, or `None` if it is not watched.
     pub fn quality(&self, node: NodeId) -> Option<Quality> {
         self.monitor(node).map(Monitor::quality)
-    }
-
-    /// The watched peers and their statuses, in node ID order.
-    pub fn peers(&self) -> impl Iterator<Item = (NodeId, Status)> + '_ {
-        self.places.keys().filter_map(|node| Some((*node, self.status(*node)?)))
     }
 
     #[cfg(feature = "trace")]
@@ -243,6 +243,25 @@ impl Watcher {
         self.pass_time(now);
         self.now += by;
         self.skip(by);
+    }
+
+    /// Returns a heartbeat to attach to a message that you send to `to` immediately. It replaces the next scheduled
+    /// one.
+    ///
+    /// Returns `None` unless one is due within a quarter of an interval, and within half the margin between the
+    /// interval and the maximum wait. [`Heartbeat::early`] keeps the peer's next deadline unaffected.
+    pub fn piggyback(&mut self, now: Time, to: NodeId) -> Option<Heartbeat> {
+        let due_in = self.next_send.since(now);
+        // One that is overdue, because the process was paused, has the number of its place in the schedule.
+        let seq = self.intervals(self.next_send.max(now)) + 1;
+        let place = *self.places.get(&to)?;
+        let peer = self.peers[place as usize].as_mut()?;
+        if due_in > self.config.early_max() || peer.sent >= seq {
+            return None;
+        }
+        peer.sent = seq;
+        let counts = peer.counts(now, &self.config);
+        Some(Heartbeat { early: due_in, ..peer.heartbeat(self.run | seq, counts) })
     }
 
     fn skip(&mut self, by: Duration) {

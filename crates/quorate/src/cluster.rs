@@ -6,33 +6,39 @@
 //!
 #![doc = include_str!("../docs/cluster.md")]
 
-mod admission;
-mod agreement;
+// Rustdoc lists the methods of `Cluster` in the order of these modules. The blank lines keep rustfmt from sorting them.
+mod node;
+mod services;
+mod state_machine;
+
+#[cfg(feature = "redb")]
+mod leaderless;
+mod stopping;
+
+mod handles;
+#[cfg(feature = "kv-redb")]
+mod jobs;
+
 #[cfg(feature = "kv-redb")]
 mod backups;
 mod calls;
-mod client;
+
+mod agreement;
 mod config;
+mod settings;
+
+mod admission;
+mod client;
 mod directory;
 mod error;
-mod handles;
 #[cfg(feature = "cluster-http")]
 mod http;
-#[cfg(feature = "kv-redb")]
-mod jobs;
-#[cfg(feature = "redb")]
-mod leaderless;
 mod lifecycle;
 mod local;
 pub mod manual;
-mod node;
 mod registry;
 mod secrets;
-mod services;
-mod settings;
 mod signals;
-mod state_machine;
-mod stopping;
 mod supervisor;
 #[cfg(feature = "cluster-testing")]
 mod testing;

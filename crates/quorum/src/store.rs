@@ -1,7 +1,19 @@
 //! The async API: a running node and its keyspace handles.
 
+// Rustdoc lists the methods of `Store` in the order of these modules. The blank lines keep rustfmt from sorting them.
+mod start;
+
+mod open;
+
+mod keyspaces;
+mod lifecycle;
+#[cfg(feature = "procedures")]
+mod procedures;
+
 #[cfg(feature = "backup")]
 mod backup;
+mod members;
+
 mod commands;
 mod detector;
 mod disk;
@@ -9,18 +21,13 @@ mod disk;
 mod formation;
 mod handle;
 mod host;
-mod keyspaces;
-mod members;
 #[cfg(feature = "metrics")]
 mod metrics;
 mod outage;
-#[cfg(feature = "procedures")]
-mod procedures;
 #[cfg(feature = "scan")]
 mod scan;
 mod seeds;
 mod session;
-mod start;
 #[cfg(feature = "typed")]
 mod typed;
 
@@ -33,7 +40,6 @@ use quorate_core::{NodeId, Outcome};
 use quorate_driver::handle::{Events, Observer, Replicated, Stop, Unhealthy, UnsafeToStop, Watch};
 use quorate_driver::{Driver, Error as DriverError};
 use quorate_storage::KeyspaceId;
-use quorate_storage::error::StopReason;
 use quorate_storage::internal::driver::stop_checks::Mailbox;
 use tokio::sync::{oneshot, watch};
 
@@ -49,10 +55,9 @@ pub use self::session::Session;
 pub use self::start::{Builder, QUORUM_PROTOCOL};
 #[cfg(feature = "typed")]
 pub use self::typed::{Merge, Typed};
-use crate::io::{Event, Input};
+use crate::io::Event;
 use crate::keyspace::{Keyspace, Manner};
 use crate::node::Status;
-use crate::node::fitness::NEEDS_OPERATOR;
 use crate::view::View;
 use crate::{Error, Progress};
 
@@ -105,151 +110,6 @@ pub(crate) struct Shared {
 }
 
 impl Store {
-    /// Returns a handle to a causal keyspace, which keeps concurrent writes as siblings.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the keyspace is not in [`Config::keyspaces`](crate::Config::keyspaces) or has another mode.
-    pub fn causal(&self, keyspace: KeyspaceId) -> Result<Causal, KeyspaceError> {
-        self.handle(keyspace, Manner::Causal).map(Causal)
-    }
-
-    /// Returns a handle to a last-writer-wins keyspace.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the keyspace is not in [`Config::keyspaces`](crate::Config::keyspaces) or has another mode.
-    pub fn last_writer(&self, keyspace: KeyspaceId) -> Result<LastWriter, KeyspaceError> {
-        self.handle(keyspace, Manner::LastWriter).map(LastWriter)
-    }
-
-    /// Returns a handle to a keyspace of linearizable registers.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the keyspace is not in [`Config::keyspaces`](crate::Config::keyspaces) or has another mode.
-    pub fn register(&self, keyspace: KeyspaceId) -> Result<Register, KeyspaceError> {
-        self.handle(keyspace, Manner::Register).map(Register)
-    }
-
-    /// Creates an empty session.
-    pub fn session(&self) -> Session {
-        Session::default()
-    }
-
-    /// Returns the node's status. Its counts can be 100 ms old. Takes a lock.
-    pub fn status(&self) -> Status {
-        self.0.observer.status()
-    }
-
-    /// Returns the progress of hinted handoff, repair and state transfer. It can be 100 ms old. Takes a lock.
-    #[doc(alias("hint status", "repair status", "metrics"))]
-    pub fn progress(&self) -> Progress {
-        self.0.progress.borrow().clone()
-    }
-
-    /// Whether this node writes typed values in the self-describing encoding instead of bincode. It is `false` while the
-    /// node starts, and until all members support that encoding. Takes a lock.
-    pub fn writes_self_describing(&self) -> bool {
-        *self.0.self_describing.borrow() == Some(true)
-    }
-
-    /// Returns a copy of the current membership view. Takes a lock.
-    pub fn view(&self) -> View {
-        self.0.view.borrow().clone()
-    }
-
-    /// Returns recent replica response times, updated every 100 ms, for estimating stale reads.
-    ///
-    /// ```
-    #[doc = include_str!("store/doctest_setup.txt")]
-    /// // Three replicas, reads and writes at ONE, 10 ms after the write.
-    /// let stale = store.answer_times().staleness(3, 1, 1, std::time::Duration::from_millis(10));
-    /// assert_eq!(stale, None, "a new node has too few samples");
-    /// # Ok(()) }
-    /// ```
-    #[cfg(feature = "analysis")]
-    pub fn answer_times(&self) -> crate::AnswerTimes {
-        self.0.times.borrow().clone()
-    }
-
-    /// Waits until the node's [`health`](crate::Handle::health) check passes. There is no timeout: a new node waits for its
-    /// state transfer, and for members that are down.
-    ///
-    /// # Cancel safety
-    ///
-    /// Dropping the future has no effect.
-    ///
-    /// # Errors
-    ///
-    /// Says what to do if the node has stopped, is no member and is not adding itself, or is rejected by its cluster. A
-    /// removed node first hands over its records.
-    pub async fn ready(&self) -> Result<(), Unhealthy> {
-        let is_final = |unfit: &Option<&str>| unfit.is_none_or(|reason| NEEDS_OPERATOR.contains(&reason));
-        match self.0.unfit.clone().wait_for(is_final).await.map(|unfit| *unfit) {
-            Ok(Some(reason)) => Err(Unhealthy::new(reason)),
-            Ok(None) => self.0.driver.health(),
-            Err(_) => Err(Unhealthy::stopped("the node has stopped")),
-        }
-    }
-
-    /// Waits until the node has caught up by state transfer or bootstrap. A restarted node first hears from its peers,
-    /// which may show that its storage is out of date.
-    ///
-    /// There is no timeout: it waits forever if the node is not a member and nothing adds it, or if the cluster was not
-    /// bootstrapped with a seed or [`Start::Found`](crate::Start::Found). [`ready`](Self::ready) fails if the node is no member.
-    ///
-    /// # Cancel safety
-    ///
-    /// Dropping the future has no effect.
-    ///
-    /// # Errors
-    ///
-    /// Returns the reason if the node stops first.
-    #[doc(alias = "state transfer")]
-    pub async fn filled(&self) -> Result<Status, StopReason> {
-        let is_running = self.0.is_ready.clone().wait_for(|is_ready| *is_ready).await.is_ok();
-        if is_running { self.wait_for(|status| status.is_full).await } else { Err(self.ended().await) }
-    }
-
-    async fn wait_for(&self, is_reached: impl FnMut(&Status) -> bool) -> Result<Status, StopReason> {
-        let mut status = self.0.observer.receiver().clone();
-        // Drops the guard before the next await, so that the future is `Send`.
-        let found = status.wait_for(is_reached).await.ok().map(|status| status.clone());
-        match found {
-            Some(status) => Ok(status),
-            None => Err(self.ended().await),
-        }
-    }
-
-    /// Marks a node as suspected or alive. Operations that need suspected nodes fail immediately. [`Builder::liveness`]
-    /// does this automatically.
-    pub fn suspect(&self, node: NodeId, suspected: bool) {
-        self.0.driver.inbox().complete(Input::Suspicion { node, suspected });
-    }
-
-    /// Stops the node and waits up to 10 s for its storage to be released. Operations in flight fail with
-    /// [`StoreError::Stopped`].
-    ///
-    /// For a planned restart, use [`shutdown_when_safe`](crate::handle::Replicated::shutdown_when_safe), which first waits until
-    /// the cluster can spare the node.
-    ///
-    /// # Cancel safety
-    ///
-    /// Once polled, the node stops even if the future is dropped.
-    pub async fn shutdown(&self) -> StopReason {
-        StopReason::of(self.0.driver.shutdown().await)
-    }
-
-    /// Waits until the node stops and returns the reason.
-    ///
-    /// # Cancel safety
-    ///
-    /// Dropping the future has no effect.
-    pub async fn ended(&self) -> StopReason {
-        StopReason::of(self.0.driver.stopped().await)
-    }
-
     async fn command<T>(
         &self,
         command: impl FnOnce(oneshot::Sender<Result<T, Error>>) -> Command,

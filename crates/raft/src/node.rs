@@ -1,49 +1,43 @@
 //! The engine on Tokio: its event loop, its links, and the procedures that need its storage.
 
+// Rustdoc lists the methods of `Node` in the order of these modules. The blank lines keep rustfmt from sorting them.
+mod start;
+
+mod proposals;
+mod reads;
+
+mod lifecycle;
+mod sessions;
+
 mod admin;
-mod any;
 mod backup;
+
+mod any;
 pub(crate) mod driver;
 pub(crate) mod feed;
 mod handle;
 pub mod links;
-mod proposals;
 mod read_clock;
-mod reads;
 pub mod recovery;
-mod sessions;
-mod start;
 pub(crate) mod stop;
 
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-use quorate_core::NodeId;
-use quorate_transport::Transport;
-use tokio::sync::watch;
-
 pub(crate) use self::any::AnyNode;
-use self::links::Links;
 #[cfg(feature = "typed")]
 pub(crate) use self::proposals::{Prepared, prepare, response};
 #[cfg(feature = "typed")]
 pub(crate) use self::reads::downcast;
 pub use self::sessions::Session;
-use self::stop::StopReason;
-use crate::engine::{Applier, Status};
-use crate::storage::Storage;
-use crate::types::config::{Config, Draws};
-use crate::types::error::StartError;
-use crate::types::seed::Doubt;
 use crate::types::state_machine::StateMachine;
-use crate::types::state_machine::interceptor::Interceptor;
 
 /// A Raft consensus node running on Tokio. Clones are handles to the same node.
 ///
 /// Any member accepts proposals and linearizable reads; a follower forwards them to the leader. The timeouts
-/// in [`Config`] bound the wait for consensus and for snapshots. They cover a slow `apply` only with
-/// [`Config::apply_on_thread`].
+/// in [`Config`](crate::Config) bound the wait for consensus and for snapshots. They cover a slow `apply` only with
+/// [`Config::apply_on_thread`](crate::Config::apply_on_thread).
 /// [`shutdown`](Node::shutdown), or dropping the last handle, stops the node and releases its storage.
 ///
 /// One node of a durable three-node counter. Run it on each host with that host's ID:
@@ -91,145 +85,6 @@ pub struct Node<S: StateMachine> {
     pub(crate) any: Arc<AnyNode>,
     /// Invariant in `S`, because the downcasts need the exact type that the node was started with.
     machine: PhantomData<fn(S) -> S>,
-}
-
-impl<S: StateMachine> Node<S> {
-    /// Starts a node. See the [example](Node). Nodes that are given the same `transport` share it, if each has its own
-    /// [`Config::group`](Config::group()).
-    ///
-    /// `machine` is the initial state. A stored snapshot is restored into it before this returns. Later
-    /// commands are applied once they are known to be committed, and [`read`](Node::read) waits for them.
-    /// Byte limits in `config` are lowered to fit the transport and the storage.
-    ///
-    /// # Cancel safety
-    ///
-    /// Dropping the future stops any tasks that it started.
-    ///
-    /// # Errors
-    ///
-    /// [`StartError`]. Nothing is left running.
-    pub async fn start(
-        config: Config,
-        storage: impl Storage,
-        machine: S,
-        transport: Arc<dyn Transport>,
-    ) -> Result<Self, StartError> {
-        let links = start::transport_links(&config, transport)?;
-        Self::start_intercepted(config, storage, machine, links, Draws::random()?, None).await
-    }
-
-    /// Starts a node with explicit [`Links`] and random values. See the [example](links::TransportGroups).
-    ///
-    /// Use it with [`TransportGroups`](links::TransportGroups), for custom links, and in tests.
-    /// `draws.boot` must be new for this node and group.
-    ///
-    /// # Cancel safety
-    ///
-    /// As for [`start`](Node::start).
-    ///
-    /// # Errors
-    ///
-    /// As for [`start`](Node::start).
-    pub async fn start_with(
-        config: Config,
-        storage: impl Storage,
-        machine: S,
-        links: Arc<dyn Links>,
-        draws: Draws,
-    ) -> Result<Self, StartError> {
-        Self::start_intercepted(config, storage, machine, links, draws, None).await
-    }
-
-    /// For `quorate-harness` only.
-    #[doc(hidden)]
-    pub async fn start_intercepted(
-        config: Config,
-        storage: impl Storage,
-        machine: S,
-        links: Arc<dyn Links>,
-        draws: Draws,
-        interceptor: Option<Box<dyn Interceptor<S>>>,
-    ) -> Result<Self, StartError> {
-        let applier = Box::new(move || Ok(Applier::new(machine)?.into_any(interceptor)));
-        let any = start::start(config, Box::new(storage), applier, links, draws).await?;
-        Ok(Self { any, machine: PhantomData })
-    }
-
-    /// This node's ID.
-    pub fn id(&self) -> NodeId {
-        self.any.id()
-    }
-
-    /// The node's current status, or its last one if it has stopped.
-    pub fn status(&self) -> Status {
-        self.any.status()
-    }
-
-    /// Subscribes to the status. Rapid changes may be coalesced. The channel closes when the node stops.
-    pub fn watch(&self) -> watch::Receiver<Status> {
-        self.any.watch()
-    }
-
-    /// Waits until the status satisfies `until`. Use `tokio::time::timeout` to limit the wait.
-    ///
-    /// # Cancel safety
-    ///
-    /// Dropping the future has no effect.
-    ///
-    /// # Errors
-    ///
-    /// The [`StopReason`], if the node stops first.
-    pub async fn wait(&self, until: impl FnMut(&Status) -> bool) -> Result<Status, StopReason> {
-        self.any.wait(until).await
-    }
-
-    /// Waits until the node has stopped and released its storage, and returns the reason.
-    ///
-    /// # Cancel safety
-    ///
-    /// Dropping the future has no effect.
-    pub async fn stopped(&self) -> StopReason {
-        self.any.stopped().await
-    }
-
-    /// Stops the node and waits until it has released its storage.
-    ///
-    /// A leader first transfers leadership, which takes at most about `election_timeout_max`. New proposals
-    /// fail with [`NotRunning`](crate::ProposeError::NotRunning). Those that have not reached the state machine when the node
-    /// stops fail with [`Stopped`](crate::ProposeError::Stopped), an unknown outcome. A running storage call or apply is
-    /// awaited for up to 10 s.
-    ///
-    /// For a planned restart, use [`shutdown_when_safe`](crate::handle::Replicated::shutdown_when_safe), which first waits until
-    /// the cluster can spare the node.
-    ///
-    /// # Cancel safety
-    ///
-    /// The node stops even if the future is dropped, once it was polled.
-    pub async fn shutdown(&self) -> StopReason {
-        self.any.shutdown().await
-    }
-
-    /// Why a node with a [`Seed`](crate::Seed) had not formed or joined a cluster at its last search. `None` while it
-    /// is ready.
-    pub fn doubt(&self) -> Option<Doubt> {
-        self.any.doubt()
-    }
-
-    /// The names of the stored fields whose data this process has dropped, or whose backups are still kept; at most 64.
-    /// See [`Event::FieldsDropped`](crate::Event::FieldsDropped).
-    pub fn dropped_fields(&self) -> Vec<String> {
-        self.any.dropped_fields()
-    }
-
-    /// The number of peer messages dropped because the [`Inbox`](crate::Inbox) was full.
-    pub fn messages_dropped(&self) -> u64 {
-        self.any.driver.inbox().messages_dropped()
-    }
-
-    /// The number of pending proposals and reads, across all handles.
-    pub fn waiting(&self) -> usize {
-        self.any.reads.used() + if self.any.is_stopping() { 0 } else { self.any.quota.count() }
-    }
 }
 
 #[cfg(feature = "typed")]

@@ -39,7 +39,7 @@ use self::owed::Debt;
 pub use self::permit::BulkheadPermit;
 use self::waiters::Waiters;
 use crate::sync::{Apart, AtomicU32, AtomicU64, Lost, Mutex, Ordering, hold};
-use crate::{Caller, ConfigError, Rejected, RejectedBy};
+use crate::{Caller, ConfigError, Deadline, Rejected, RejectedBy, Timer};
 
 /// A bulkhead (Nygard, 2007): a fixed concurrency limit that bounds the resources one dependency or tenant can hold.
 ///
@@ -138,6 +138,61 @@ impl Bulkhead {
     #[inline]
     pub fn try_acquire(&self, now: Time) -> Result<BulkheadPermit<&Self>, Rejected> {
         self.try_acquire_in(now, 0)
+    }
+
+    /// Waits for a permit in `partition` until `deadline`, as measured by `clock`.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// use std::time::Duration;
+    /// use quorate_resilience::bulkhead::{Bulkhead, BulkheadConfig};
+    /// use quorate_resilience::clock::{Clock, ManualClock};
+    /// use quorate_resilience::timeout::Deadline;
+    ///
+    /// let (bulkhead, clock) = (Bulkhead::new(BulkheadConfig::default())?, ManualClock::new());
+    /// let deadline = Deadline::after(clock.now(), Duration::from_millis(250));
+    /// let permit = bulkhead.acquire(&clock, 0, deadline).await?;
+    /// # drop(permit);
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`RejectedBy::TooLate`](crate::RejectedBy::TooLate) once the deadline passes, or
+    /// [`RejectedBy::QueueFull`](crate::RejectedBy::QueueFull).
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future leaves the queue. A permit already granted to it passes to the next waiter.
+    pub async fn acquire<C: Timer>(
+        &self,
+        clock: &C,
+        partition: usize,
+        deadline: Deadline,
+    ) -> Result<BulkheadPermit<&Self>, Rejected> {
+        let entering = self.enter(clock.now(), partition, deadline.time())?;
+        waiting::wait(self, entering, clock, deadline).await
+    }
+
+    /// Like [`acquire`](Self::acquire), but the permit holds an `Arc` instead of a borrow.
+    ///
+    /// # Errors
+    ///
+    /// See [`acquire`](Self::acquire).
+    ///
+    /// # Cancel safety
+    ///
+    /// See [`acquire`](Self::acquire).
+    pub async fn acquire_owned<C: Timer>(
+        self: Arc<Self>,
+        clock: &C,
+        partition: usize,
+        deadline: Deadline,
+    ) -> Result<BulkheadPermit<Arc<Self>>, Rejected> {
+        let entering = self.enter_owned(clock.now(), partition, deadline.time())?;
+        waiting::wait(&self, entering, clock, deadline).await
     }
 
     /// Acquires a permit in `partition`, without waiting. An out-of-range index selects the last partition.

@@ -137,25 +137,6 @@ impl Breaker {
         })
     }
 
-    /// Sets a listener that runs after each transition, on the thread that made it. It may use the breaker.
-    #[must_use]
-    pub fn with_listener(mut self, listener: impl Fn(BreakerEvent) + Send + Sync + 'static) -> Self {
-        self.listener = Some(Box::new(listener));
-        self
-    }
-
-    /// Acquires a permit for one call, without waiting.
-    ///
-    /// # Errors
-    ///
-    /// [`Rejected`] if the breaker is open, forced open, or half-open with no free probe slot. While it is open,
-    /// `retry_after` is the rest of the open period.
-    #[inline]
-    pub fn acquire(&self, now: Time) -> Result<BreakerPermit<&Self>, Rejected> {
-        let word = self.admit(now)?;
-        Ok(BreakerPermit::new(self, word.epoch(), now))
-    }
-
     /// Runs `call` if the breaker admits it, and records `Ok` as a success and any `Err` as a failure.
     ///
     /// Use [`acquire`](Self::acquire) if some errors are the caller's fault. A call that panics is not counted. With a
@@ -210,6 +191,18 @@ impl Breaker {
         Ok(result)
     }
 
+    /// Acquires a permit for one call, without waiting.
+    ///
+    /// # Errors
+    ///
+    /// [`Rejected`] if the breaker is open, forced open, or half-open with no free probe slot. While it is open,
+    /// `retry_after` is the rest of the open period.
+    #[inline]
+    pub fn acquire(&self, now: Time) -> Result<BreakerPermit<&Self>, Rejected> {
+        let word = self.admit(now)?;
+        Ok(BreakerPermit::new(self, word.epoch(), now))
+    }
+
     /// Acquires a permit that holds an `Arc` instead of a borrow.
     ///
     /// # Errors
@@ -218,21 +211,6 @@ impl Breaker {
     pub fn acquire_owned(self: &Arc<Self>, now: Time) -> Result<BreakerPermit<Arc<Self>>, Rejected> {
         let word = self.admit(now)?;
         Ok(BreakerPermit::new(self.clone(), word.epoch(), now))
-    }
-
-    /// Returns whether a call would be admitted now, without changing any state.
-    pub fn would_admit(&self, now: Time) -> bool {
-        let word = self.load();
-        match word.kind() {
-            Kind::Closed | Kind::ForcedClosed | Kind::MetricsOnly => true,
-            Kind::Open => self.is_over(now),
-            Kind::HalfOpen if self.is_over(now) => {
-                self.conclusion(word, now) != Some(false) || now >= self.break_end(word, self.decided_at(now))
-            }
-            Kind::HalfOpen if self.has_room(word) => true,
-            Kind::HalfOpen => word.in_flight() == 0 && self.verdict(word) == Some(true),
-            Kind::ForcedOpen | Kind::Moving => false,
-        }
     }
 
     /// Returns the current state.
@@ -248,6 +226,28 @@ impl Breaker {
                 None => BreakerState::HalfOpen,
             },
             kind => public(kind),
+        }
+    }
+
+    /// Sets a listener that runs after each transition, on the thread that made it. It may use the breaker.
+    #[must_use]
+    pub fn with_listener(mut self, listener: impl Fn(BreakerEvent) + Send + Sync + 'static) -> Self {
+        self.listener = Some(Box::new(listener));
+        self
+    }
+
+    /// Returns whether a call would be admitted now, without changing any state.
+    pub fn would_admit(&self, now: Time) -> bool {
+        let word = self.load();
+        match word.kind() {
+            Kind::Closed | Kind::ForcedClosed | Kind::MetricsOnly => true,
+            Kind::Open => self.is_over(now),
+            Kind::HalfOpen if self.is_over(now) => {
+                self.conclusion(word, now) != Some(false) || now >= self.break_end(word, self.decided_at(now))
+            }
+            Kind::HalfOpen if self.has_room(word) => true,
+            Kind::HalfOpen => word.in_flight() == 0 && self.verdict(word) == Some(true),
+            Kind::ForcedOpen | Kind::Moving => false,
         }
     }
 

@@ -39,9 +39,14 @@
 //! # }
 //! ```
 
-mod blocking;
-mod boxed_error;
+// Rustdoc lists the methods of `Pipeline` in the order of these modules. The blank lines keep rustfmt from sorting them.
+mod plan;
+
 mod call;
+
+mod blocking;
+
+mod boxed_error;
 mod cause;
 mod error;
 pub(crate) mod fallback;
@@ -50,13 +55,11 @@ mod gate;
 #[cfg(feature = "http")]
 pub(crate) mod kept;
 mod passage;
-mod plan;
 mod registry;
 mod sleeping;
 mod stages;
 
 use std::fmt;
-use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -72,7 +75,7 @@ pub use self::gate::{Ended, GateKind, Pass, Turn};
 use self::plan::Plan;
 pub use self::registry::{Registry, RegistryError};
 pub use self::stages::{StageError, StageWarning, Stages};
-use crate::{Caller, Clock, Deadline, Failure, Timer};
+use crate::{Caller, Clock, Deadline, Failure};
 use quorate_core::{Outcome, Time};
 
 /// Runs calls through a list of policies, such as timeouts, retries and a circuit breaker.
@@ -200,17 +203,6 @@ impl<T, E> Judge<T, E> for ByResult {
 }
 
 impl<C: Clock> Pipeline<C> {
-    /// Creates a pipeline. `name` identifies it in events and in a [`Registry`].
-    ///
-    /// # Errors
-    ///
-    /// [`StageError`] if the combination of stages is invalid.
-    pub fn new(name: &str, clock: C, stages: Stages) -> Result<Self, StageError> {
-        let plan = Plan::of(stages)?;
-        plan.warn(name);
-        Ok(Self::with_plan(name, clock, plan))
-    }
-
     /// A pipeline with only a retry stage, which needs no budget.
     #[cfg(feature = "tokio")]
     pub(crate) fn retrying(clock: C, policy: crate::RetryPolicy) -> Self {
@@ -274,39 +266,6 @@ impl<C> Pipeline<C> {
     pub(crate) fn repeats(&self) -> Option<&'static str> {
         let plan = self.plan.load();
         plan.retry.is_some().then_some("retries").or(plan.hedge.is_some().then_some("hedges"))
-    }
-}
-
-impl<C: Timer> Pipeline<C> {
-    /// Runs an async operation through the stages, invoking `op` once per attempt or hedge.
-    ///
-    /// Before awaiting, you can set a deadline with [`Call::until`] and a classifier with [`Call::judged`]. By default
-    /// an `Err` has an unknown outcome, so it is retried only with [`Stages::idempotent`]. See [`Pipeline`] for an
-    /// example.
-    ///
-    /// # Cancel safety
-    ///
-    /// Dropping the future drops the operation and releases its probe slots and concurrency permits, without recording
-    /// a result.
-    pub fn call<Op, Fut, T, E>(&self, op: Op) -> Call<&Self, C, Op, ByResult>
-    where
-        Op: FnMut(CallContext) -> Fut,
-        Fut: Future<Output = Result<T, E>>,
-    {
-        Call::new(self, op, ByResult)
-    }
-
-    /// Like [`call`](Self::call), but the future holds an `Arc` of the pipeline, so it can be spawned.
-    ///
-    /// # Cancel safety
-    ///
-    /// See [`call`](Self::call).
-    pub fn call_owned<Op, Fut, T, E>(self: &Arc<Self>, op: Op) -> Call<Arc<Self>, C, Op, ByResult>
-    where
-        Op: FnMut(CallContext) -> Fut,
-        Fut: Future<Output = Result<T, E>>,
-    {
-        Call::new(self.clone(), op, ByResult)
     }
 }
 

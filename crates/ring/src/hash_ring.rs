@@ -49,22 +49,6 @@ impl<N: Display> HashRing<N> {
         Self::with_config(RingConfig::default(), nodes.into_iter().map(|node| (node, 1)))
     }
 
-    /// Creates a ring from `(node, weight)` pairs.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::DuplicateName`], or the errors of [`Ring::with_config`].
-    pub fn with_config(config: RingConfig, nodes: impl IntoIterator<Item = (N, u32)>) -> Result<Self, Error> {
-        let mut nodes: Vec<_> =
-            nodes.into_iter().map(|(node, weight)| (Node::new(hash_name(&node), weight), node)).collect();
-        nodes.sort_by_key(|(member, _)| member.id);
-        if let Some(pair) = nodes.windows(2).find(|pair| pair[0].0.id == pair[1].0.id) {
-            return Err(Error::DuplicateName(pair[1].1.to_string()));
-        }
-        let ring = Ring::with_config(config, nodes.iter().map(|(member, _)| *member))?;
-        Ok(Self::from_parts(ring, nodes.into_iter().map(|(member, node)| (member.id, node)).collect()))
-    }
-
     /// Adds a node with weight 1. A member with the same name is replaced.
     ///
     /// # Errors
@@ -100,6 +84,22 @@ impl<N: Display> HashRing<N> {
         self.ring = self.ring.without(id).expect("a member can be removed");
         self.index_slots();
         Some(node)
+    }
+
+    /// Creates a ring from `(node, weight)` pairs.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::DuplicateName`], or the errors of [`Ring::with_config`].
+    pub fn with_config(config: RingConfig, nodes: impl IntoIterator<Item = (N, u32)>) -> Result<Self, Error> {
+        let mut nodes: Vec<_> =
+            nodes.into_iter().map(|(node, weight)| (Node::new(hash_name(&node), weight), node)).collect();
+        nodes.sort_by_key(|(member, _)| member.id);
+        if let Some(pair) = nodes.windows(2).find(|pair| pair[0].0.id == pair[1].0.id) {
+            return Err(Error::DuplicateName(pair[1].1.to_string()));
+        }
+        let ring = Ring::with_config(config, nodes.iter().map(|(member, _)| *member))?;
+        Ok(Self::from_parts(ring, nodes.into_iter().map(|(member, node)| (member.id, node)).collect()))
     }
 
     /// The ID in [`ring`](Self::ring) of the member with this name, or `None` if there is no such member.

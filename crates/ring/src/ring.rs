@@ -131,34 +131,10 @@ impl Ring {
         Self::with_config(RingConfig::default(), nodes)
     }
 
-    /// Creates a ring at epoch 0 with `config`.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::Config`] if a field is out of range, or the errors of [`new`](Self::new).
-    pub fn with_config<N: Into<Node>>(
-        config: RingConfig,
-        nodes: impl IntoIterator<Item = N>,
-    ) -> Result<Self, Error> {
-        Ok(Self::at(0, Snapshot::build(config, sorted(nodes)?)?))
-    }
-
     /// Returns the key's node, or `None` if no node has a positive weight.
     #[inline]
     pub fn owner(&self, key: &[u8]) -> Option<NodeId> {
         self.owner_of(KeyHash::of(key))
-    }
-
-    /// Like [`owner`](Self::owner), for a precomputed hash.
-    #[inline]
-    pub fn owner_of(&self, hash: KeyHash) -> Option<NodeId> {
-        self.snapshot.ids.get(self.slot_of(hash)?).copied()
-    }
-
-    /// The owner's slot: see [`Ring::live`].
-    #[inline]
-    pub(crate) fn slot_of(&self, hash: KeyHash) -> Option<usize> {
-        self.snapshot.slot(hash.get())
     }
 
     /// Returns the key's preference list: up to `count` distinct nodes in ring order, primary first.
@@ -167,27 +143,24 @@ impl Ring {
         Placement::owners(self, key, count)
     }
 
-    /// Like [`owners`](Self::owners), but takes a precomputed hash and appends to `owners`.
-    pub fn owners_of_into(&self, hash: KeyHash, count: usize, owners: &mut Vec<NodeId>) {
-        owners.extend(self.walk(hash).take(count));
+    /// Returns a ring at the next epoch with `node` added or reweighted.
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`update`](Self::update).
+    #[doc(alias("add_node"))]
+    pub fn with(&self, node: impl Into<Node>) -> Result<Self, Error> {
+        self.update(&[Change::Set(node.into())])
     }
 
-    /// Iterates over the distinct nodes in ring order, starting at `hash`. Use it to fail over when the owner is down.
+    /// Returns a ring at the next epoch without `node`.
     ///
-    /// Visiting all of `n` equally weighted nodes takes about `n ln n` steps, and at most one per virtual node.
+    /// # Errors
     ///
-    /// ```
-    /// use quorate_ring::hashing::KeyHash;
-    /// use quorate_ring::Ring;
-    ///
-    /// let ring = Ring::new([1, 2, 3])?;
-    /// let owners = ring.owners(b"key", 2);
-    /// let down = owners[0];
-    /// assert_eq!(ring.walk(KeyHash::of(b"key")).find(|node| *node != down), Some(owners[1]));
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn walk(&self, hash: KeyHash) -> Walk<'_> {
-        Walk::new(&self.snapshot, hash)
+    /// [`Error::UnknownNode`] if it is not a member.
+    #[doc(alias("remove_node"))]
+    pub fn without(&self, node: NodeId) -> Result<Self, Error> {
+        self.update(&[Change::Remove(node)])
     }
 
     /// Returns a ring at the next epoch with `changes` applied in order. The table is [copied](Ring#costs) once, or
@@ -218,24 +191,51 @@ impl Ring {
         Ok(Self::at(epoch, self.snapshot.update(&before, after)?))
     }
 
-    /// Returns a ring at the next epoch with `node` added or reweighted.
+    /// Creates a ring at epoch 0 with `config`.
     ///
     /// # Errors
     ///
-    /// The errors of [`update`](Self::update).
-    #[doc(alias("add_node"))]
-    pub fn with(&self, node: impl Into<Node>) -> Result<Self, Error> {
-        self.update(&[Change::Set(node.into())])
+    /// [`Error::Config`] if a field is out of range, or the errors of [`new`](Self::new).
+    pub fn with_config<N: Into<Node>>(
+        config: RingConfig,
+        nodes: impl IntoIterator<Item = N>,
+    ) -> Result<Self, Error> {
+        Ok(Self::at(0, Snapshot::build(config, sorted(nodes)?)?))
     }
 
-    /// Returns a ring at the next epoch without `node`.
+    /// Like [`owner`](Self::owner), for a precomputed hash.
+    #[inline]
+    pub fn owner_of(&self, hash: KeyHash) -> Option<NodeId> {
+        self.snapshot.ids.get(self.slot_of(hash)?).copied()
+    }
+
+    /// The owner's slot: see [`Ring::live`].
+    #[inline]
+    pub(crate) fn slot_of(&self, hash: KeyHash) -> Option<usize> {
+        self.snapshot.slot(hash.get())
+    }
+
+    /// Like [`owners`](Self::owners), but takes a precomputed hash and appends to `owners`.
+    pub fn owners_of_into(&self, hash: KeyHash, count: usize, owners: &mut Vec<NodeId>) {
+        owners.extend(self.walk(hash).take(count));
+    }
+
+    /// Iterates over the distinct nodes in ring order, starting at `hash`. Use it to fail over when the owner is down.
     ///
-    /// # Errors
+    /// Visiting all of `n` equally weighted nodes takes about `n ln n` steps, and at most one per virtual node.
     ///
-    /// [`Error::UnknownNode`] if it is not a member.
-    #[doc(alias("remove_node"))]
-    pub fn without(&self, node: NodeId) -> Result<Self, Error> {
-        self.update(&[Change::Remove(node)])
+    /// ```
+    /// use quorate_ring::hashing::KeyHash;
+    /// use quorate_ring::Ring;
+    ///
+    /// let ring = Ring::new([1, 2, 3])?;
+    /// let owners = ring.owners(b"key", 2);
+    /// let down = owners[0];
+    /// assert_eq!(ring.walk(KeyHash::of(b"key")).find(|node| *node != down), Some(owners[1]));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn walk(&self, hash: KeyHash) -> Walk<'_> {
+        Walk::new(&self.snapshot, hash)
     }
 
     /// Returns a clone with the given epoch, for callers that version their configuration themselves.
@@ -290,6 +290,52 @@ impl Ring {
     pub fn memory(&self) -> usize {
         self.snapshot.memory()
     }
+
+    /// Encodes the epoch, configuration and members, in about 20 bytes plus 2 to 4 per node with consecutive IDs.
+    ///
+    /// The format is stable:
+    ///
+    /// 1. A header: the magic `QR`, a version byte and the little-endian [`PlacementId::code`].
+    /// 2. A body of LEB128 numbers: the epoch, `points_per_weight`, the node count, then each node's ID delta and
+    ///    weight in ID order.
+    /// 3. The little-endian xxh3-64 of the preceding bytes.
+    ///
+    /// ```
+    /// use quorate_ring::Ring;
+    ///
+    /// let ring = Ring::new([1, 2, 3])?;
+    /// assert_eq!(Ring::decode(&ring.encode())?, ring);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn encode(&self) -> Vec<u8> {
+        codec::encode(self)
+    }
+
+    /// Decodes the output of [`encode`](Self::encode), with at most [`DECODED_POINTS_MAX`](Self::DECODED_POINTS_MAX)
+    /// virtual nodes.
+    ///
+    /// A short input can describe a large ring. The limit bounds the table at 64 MiB, and twice that while it is built.
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`decode_within`](Self::decode_within).
+    pub fn decode(bytes: &[u8]) -> Result<Self, Error> {
+        Self::decode_within(bytes, Self::DECODED_POINTS_MAX)
+    }
+
+    /// Like [`decode`](Self::decode), with a limit of `points_max` virtual nodes, up to
+    /// [`POINTS_MAX`](crate::POINTS_MAX). Each uses 16 bytes, and twice that while the ring is built.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Encoding`] for corrupt input or an unknown version, [`Error::TooManyPoints`] above `points_max`
+    /// (checked before building), or the errors of [`with_config`](Self::with_config).
+    pub fn decode_within(bytes: &[u8], points_max: u64) -> Result<Self, Error> {
+        codec::decode_within(bytes, points_max)
+    }
+
+    /// The virtual node limit of [`decode`](Self::decode): 2²², or about 26,000 nodes with the default configuration.
+    pub const DECODED_POINTS_MAX: u64 = 1 << 22;
 
     /// The nodes that own keys, in ID order, with the slots that [`Ring::slot_of`] and [`Walk::slots`] return.
     pub(crate) fn live(&self) -> impl Iterator<Item = (usize, NodeId)> + '_ {

@@ -446,6 +446,30 @@ impl Slots {
         self.epoch
     }
 
+    /// Encodes the table, including any migration in progress.
+    ///
+    /// Uses the framing of [`Ring::encode`](crate::Ring::encode) with the magic `QS`. The body holds:
+    ///
+    /// 1. The epoch, the members and the delta-coded IDs of leaving nodes.
+    /// 2. The slot count and the replication factor.
+    /// 3. The primaries, as runs of length and node index.
+    /// 4. The indices of each slot's other replicas.
+    /// 5. If zones are set, each node's ID delta and zone number.
+    ///
+    /// Indices start at 1, with members before leaving nodes. Zero means unassigned.
+    pub fn encode(&self) -> Vec<u8> {
+        codec::encode(self)
+    }
+
+    /// Decodes the output of [`encode`](Self::encode). Memory is bounded by 4 MiB plus 20 bytes per input byte.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Encoding`] for corrupt or non-canonical input, or an unknown version.
+    pub fn decode(bytes: &[u8]) -> Result<Self, Error> {
+        codec::decode(bytes)
+    }
+
     /// The maximum number of slots.
     pub const COUNT_MAX: u32 = 1 << 20;
 

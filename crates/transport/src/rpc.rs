@@ -53,19 +53,6 @@ impl<Request, Response> Rpc<Request, Response> {
         Self { protocol, lane: Lane::Normal, timeout: Duration::from_secs(10), types: PhantomData }
     }
 
-    /// Sets the lane of the calls.
-    #[must_use]
-    pub const fn on_lane(self, lane: Lane) -> Self {
-        Self { lane, ..self }
-    }
-
-    /// Sets the timeout of each call. `Duration::MAX` means no limit.
-    #[doc(alias = "timeout")]
-    #[must_use]
-    pub const fn within(self, timeout: Duration) -> Self {
-        Self { timeout, ..self }
-    }
-
     /// Sends a request and waits for the response.
     ///
     /// # Cancel safety
@@ -110,6 +97,19 @@ impl<Request, Response> Rpc<Request, Response> {
         Answer: Future<Output = Result<Response, Status>> + Send,
     {
         transport.register(self.protocol, Arc::new(Server { handler, types: self.types }))
+    }
+
+    /// Sets the timeout of each call. `Duration::MAX` means no limit.
+    #[doc(alias = "timeout")]
+    #[must_use]
+    pub const fn within(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
+    }
+
+    /// Sets the lane of the calls.
+    #[must_use]
+    pub const fn on_lane(self, lane: Lane) -> Self {
+        Self { lane, ..self }
     }
 }
 

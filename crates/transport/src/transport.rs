@@ -195,52 +195,6 @@ pub trait Transport: Send + Sync + 'static {
         handler: Arc<dyn Handler>,
     ) -> Result<Registration, RegisterError>;
 
-    /// Returns the transport that this one wraps. The provided methods below then forward to it instead of returning their defaults,
-    /// and so will those of later releases. The default is `None`.
-    ///
-    /// ```
-    /// use std::sync::Arc;
-    /// use std::sync::atomic::{AtomicU64, Ordering};
-    /// use bytes::Bytes;
-    /// use quorate_transport::{CallError, Handler, Message, NodeId, NodeIdentity, ProtocolId};
-    /// use quorate_transport::error::RegisterError;
-    /// use quorate_transport::{Registration, SendError, Transport};
-    ///
-    /// struct CountsCalls(Arc<dyn Transport>, AtomicU64);
-    ///
-    /// #[async_trait::async_trait]
-    /// impl Transport for CountsCalls {
-    ///     fn wrapped(&self) -> Option<&dyn Transport> {
-    ///         Some(&*self.0)
-    ///     }
-    ///
-    ///     fn local(&self) -> &NodeIdentity {
-    ///         self.0.local()
-    ///     }
-    ///
-    ///     fn try_send(&self, to: NodeId, message: Message) -> Result<(), SendError> {
-    ///         self.0.try_send(to, message)
-    ///     }
-    ///
-    ///     async fn call(&self, to: NodeId, message: Message) -> Result<Bytes, CallError> {
-    ///         self.1.fetch_add(1, Ordering::Relaxed);
-    ///         self.0.call(to, message).await
-    ///     }
-    ///
-    ///     fn register(
-    ///         &self,
-    ///         protocol: ProtocolId,
-    ///         handler: Arc<dyn Handler>,
-    ///     ) -> Result<Registration, RegisterError> {
-    ///         self.0.register(protocol, handler)
-    ///     }
-    /// }
-    /// ```
-    #[doc(alias("inner", "decorator", "middleware", "delegate"))]
-    fn wrapped(&self) -> Option<&dyn Transport> {
-        None
-    }
-
     /// Subscribes to peer connectivity. The default implementation yields no events.
     fn events(&self) -> PeerEvents {
         self.wrapped().map_or_else(PeerEvents::none, Transport::events)
@@ -344,6 +298,52 @@ pub trait Transport: Send + Sync + 'static {
     #[doc(alias = "connect", alias = "seed")]
     async fn dial(&self, address: &str) -> Result<NodeId, AddressError> {
         self.wrapped().ok_or(AddressError::Unsupported)?.dial(address).await
+    }
+
+    /// Returns the transport that this one wraps. The other provided methods then forward to it instead of returning their defaults,
+    /// and so will those of later releases. The default is `None`.
+    ///
+    /// ```
+    /// use std::sync::Arc;
+    /// use std::sync::atomic::{AtomicU64, Ordering};
+    /// use bytes::Bytes;
+    /// use quorate_transport::{CallError, Handler, Message, NodeId, NodeIdentity, ProtocolId};
+    /// use quorate_transport::error::RegisterError;
+    /// use quorate_transport::{Registration, SendError, Transport};
+    ///
+    /// struct CountsCalls(Arc<dyn Transport>, AtomicU64);
+    ///
+    /// #[async_trait::async_trait]
+    /// impl Transport for CountsCalls {
+    ///     fn wrapped(&self) -> Option<&dyn Transport> {
+    ///         Some(&*self.0)
+    ///     }
+    ///
+    ///     fn local(&self) -> &NodeIdentity {
+    ///         self.0.local()
+    ///     }
+    ///
+    ///     fn try_send(&self, to: NodeId, message: Message) -> Result<(), SendError> {
+    ///         self.0.try_send(to, message)
+    ///     }
+    ///
+    ///     async fn call(&self, to: NodeId, message: Message) -> Result<Bytes, CallError> {
+    ///         self.1.fetch_add(1, Ordering::Relaxed);
+    ///         self.0.call(to, message).await
+    ///     }
+    ///
+    ///     fn register(
+    ///         &self,
+    ///         protocol: ProtocolId,
+    ///         handler: Arc<dyn Handler>,
+    ///     ) -> Result<Registration, RegisterError> {
+    ///         self.0.register(protocol, handler)
+    ///     }
+    /// }
+    /// ```
+    #[doc(alias("inner", "decorator", "middleware", "delegate"))]
+    fn wrapped(&self) -> Option<&dyn Transport> {
+        None
     }
 }
 

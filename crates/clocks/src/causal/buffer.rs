@@ -142,22 +142,6 @@ impl<T> CausalBuffer<T> {
         Self::resume(actor, VersionVector::new(), config)
     }
 
-    /// Restores a buffer from the last persisted [`delivered`](Self::delivered) vector. The vector must count all of
-    /// this actor's broadcasts that a peer may have seen.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::Config`] if a field is out of range, or [`Error::TooManyActors`] if the vector exceeds `actors_max`.
-    pub fn resume(actor: StoreId, delivered: VersionVector, config: CausalConfig) -> Result<Self, Error> {
-        config.validate().map_err(rejected)?;
-        if delivered.len() > config.actors_max {
-            return Err(Error::TooManyActors { limit: config.actors_max });
-        }
-        let (reached, retired) = (delivered.clone(), Retired::new());
-        let (ready, waiting, lacking) = (VecDeque::new(), BTreeMap::new(), BTreeMap::new());
-        Ok(Self { actor, config, delivered, reached, ready, waiting, lacking, retired, frozen: false })
-    }
-
     /// Creates a message for the caller to send to the other members. It depends on all polled messages and on this
     /// node's earlier broadcasts.
     ///
@@ -221,6 +205,22 @@ impl<T> CausalBuffer<T> {
         let (actor, counter) = (message.dot.actor(), message.dot.counter());
         self.delivered.raise(actor, counter).expect("it was reached, and all that was reached fits");
         Some(message)
+    }
+
+    /// Restores a buffer from the last persisted [`delivered`](Self::delivered) vector. The vector must count all of
+    /// this actor's broadcasts that a peer may have seen.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Config`] if a field is out of range, or [`Error::TooManyActors`] if the vector exceeds `actors_max`.
+    pub fn resume(actor: StoreId, delivered: VersionVector, config: CausalConfig) -> Result<Self, Error> {
+        config.validate().map_err(rejected)?;
+        if delivered.len() > config.actors_max {
+            return Err(Error::TooManyActors { limit: config.actors_max });
+        }
+        let (reached, retired) = (delivered.clone(), Retired::new());
+        let (ready, waiting, lacking) = (VecDeque::new(), BTreeMap::new(), BTreeMap::new());
+        Ok(Self { actor, config, delivered, reached, ready, waiting, lacking, retired, frozen: false })
     }
 
     /// The number of broadcasts per actor that were polled, made by this node, or skipped by

@@ -83,35 +83,6 @@ impl<S: TimeSource> HybridClock<S> {
         Self::starting(source, config, 0, u64::MAX - 1)
     }
 
-    /// Creates a clock that stays monotonic across restarts by using a persisted upper bound.
-    ///
-    /// `persisted` is the largest bound ever stored, or `None` on the node's first start. The clock issues no timestamp
-    /// until you call [`propose_bound`](Self::propose_bound), persist the proposal and [`confirm`](Self::confirm) it.
-    ///
-    /// After a restart the clock starts above the old bound. It can lead the wall clock by the proposal's `ahead` plus
-    /// [`HybridConfig::drift_max`], minus the downtime, and peers may reject such timestamps. Either sleep for
-    /// [`lead`](Self::lead) before the first proposal, or keep `ahead + drift_max` below the peers' `drift_max`. A lead
-    /// above that sum means that the wall clock stepped back: correct it instead of waiting.
-    ///
-    /// ```
-    /// # use core::time::Duration;
-    /// # use quorate_clocks::{HybridClock, HybridConfig, HybridStamp, WallSource};
-    /// # fn load() -> Option<HybridStamp> { None }
-    /// # fn store(_: HybridStamp) -> Result<(), Box<dyn std::error::Error>> { Ok(()) }
-    /// # fn sleep(_: Duration) {}
-    /// let clock = HybridClock::durable(WallSource::new(), HybridConfig::default(), load());
-    /// sleep(clock.lead()); // zero on the first start, at most 1.5 s after a restart
-    /// let proposal = clock.propose_bound(Duration::from_secs(1))?;
-    /// store(proposal.stamp())?; // durable when this returns
-    /// clock.confirm(proposal);
-    /// clock.now()?;
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn durable(source: S, config: HybridConfig, persisted: Option<HybridStamp>) -> Self {
-        let last = persisted.unwrap_or_default().as_u64();
-        Self::starting(source, config, last, last)
-    }
-
     /// Issues a timestamp for a local or send event, greater than all earlier ones.
     ///
     /// # Errors
@@ -160,6 +131,35 @@ impl<S: TimeSource> HybridClock<S> {
             return Err(self.refuse(received, limit));
         }
         self.advance(wall.max(received.saturating_add(1)))
+    }
+
+    /// Creates a clock that stays monotonic across restarts by using a persisted upper bound.
+    ///
+    /// `persisted` is the largest bound ever stored, or `None` on the node's first start. The clock issues no timestamp
+    /// until you call [`propose_bound`](Self::propose_bound), persist the proposal and [`confirm`](Self::confirm) it.
+    ///
+    /// After a restart the clock starts above the old bound. It can lead the wall clock by the proposal's `ahead` plus
+    /// [`HybridConfig::drift_max`], minus the downtime, and peers may reject such timestamps. Either sleep for
+    /// [`lead`](Self::lead) before the first proposal, or keep `ahead + drift_max` below the peers' `drift_max`. A lead
+    /// above that sum means that the wall clock stepped back: correct it instead of waiting.
+    ///
+    /// ```
+    /// # use core::time::Duration;
+    /// # use quorate_clocks::{HybridClock, HybridConfig, HybridStamp, WallSource};
+    /// # fn load() -> Option<HybridStamp> { None }
+    /// # fn store(_: HybridStamp) -> Result<(), Box<dyn std::error::Error>> { Ok(()) }
+    /// # fn sleep(_: Duration) {}
+    /// let clock = HybridClock::durable(WallSource::new(), HybridConfig::default(), load());
+    /// sleep(clock.lead()); // zero on the first start, at most 1.5 s after a restart
+    /// let proposal = clock.propose_bound(Duration::from_secs(1))?;
+    /// store(proposal.stamp())?; // durable when this returns
+    /// clock.confirm(proposal);
+    /// clock.now()?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn durable(source: S, config: HybridConfig, persisted: Option<HybridStamp>) -> Self {
+        let last = persisted.unwrap_or_default().as_u64();
+        Self::starting(source, config, last, last)
     }
 
     /// The last timestamp issued. Before the first, the persisted bound or zero.

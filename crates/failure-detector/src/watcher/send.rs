@@ -1,35 +1,16 @@
-//! Heartbeat scheduling, suppression and piggybacking.
+//! Heartbeat scheduling and suppression.
 
 use std::time::Duration;
 
-use quorate_core::{NodeId, Time};
+use quorate_core::Time;
 
 use super::{Peer, Watcher};
 use crate::detector::nanos;
 use crate::{Config, Heartbeat, Output, Place, Status};
 
 impl Watcher {
-    /// Returns a heartbeat to attach to a message that you send to `to` immediately. It replaces the next scheduled
-    /// one.
-    ///
-    /// Returns `None` unless one is due within a quarter of an interval, and within half the margin between the
-    /// interval and the maximum wait. [`Heartbeat::early`] keeps the peer's next deadline unaffected.
-    pub fn piggyback(&mut self, now: Time, to: NodeId) -> Option<Heartbeat> {
-        let due_in = self.next_send.since(now);
-        // One that is overdue, because the process was paused, has the number of its place in the schedule.
-        let seq = self.intervals(self.next_send.max(now)) + 1;
-        let place = *self.places.get(&to)?;
-        let peer = self.peers[place as usize].as_mut()?;
-        if due_in > self.config.early_max() || peer.sent >= seq {
-            return None;
-        }
-        peer.sent = seq;
-        let counts = peer.counts(now, &self.config);
-        Some(Heartbeat { early: due_in, ..peer.heartbeat(self.run | seq, counts) })
-    }
-
     /// Whole intervals of the schedule up to this moment.
-    fn intervals(&self, at: Time) -> u64 {
+    pub(super) fn intervals(&self, at: Time) -> u64 {
         nanos(at.since(self.start)) / nanos(self.config.interval).max(1)
     }
 
@@ -88,12 +69,12 @@ impl Watcher {
 impl Peer {
     /// Whether the peer's messages count as signs of life, and reliably enough that it may spare its heartbeats: so that they
     /// are known to arrive, and the detector knows the peer.
-    fn counts(&self, now: Time, config: &Config) -> bool {
+    pub(super) fn counts(&self, now: Time, config: &Config) -> bool {
         let is_known = config.is_fixed() || self.monitor.learned() >= KNOWN_BEATS;
         self.status == Status::Trusted && is_known && self.traffic.counts(now, config.interval)
     }
 
-    fn heartbeat(&mut self, seq: u64, counts: bool) -> Heartbeat {
+    pub(super) fn heartbeat(&mut self, seq: u64, counts: bool) -> Heartbeat {
         let place = if self.traffic.tell(counts) { Place::AfterSpared } else { Place::Due };
         Heartbeat { counts, place, ..Heartbeat::new(seq) }
     }

@@ -74,6 +74,28 @@ impl Cluster {
         Self::assemble(config, Resources { directory, transport: endpoint.clone() }, Some(endpoint)).await
     }
 
+    /// Waits until the node is healthy, which may take until the other nodes have started. It is cancel safe.
+    ///
+    /// The node logs what it waits for, through `tracing`. Await this inside [`run_until`](Self::run_until), and a signal ends the wait.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Stopped`] if the node stops first, or [`Error::Stopping`] if it is told to stop.
+    pub async fn ready(&self) -> Result<(), Error> {
+        let mut pause = Duration::from_millis(1);
+        while self.health().is_err() {
+            // A node that is already closing its services will soon give its reason.
+            if self.lifecycle.is_stopping() && !self.lifecycle.is_closing() {
+                return Err(Error::Stopping);
+            }
+            if let Ok(stop) = timeout(pause, self.stopped()).await {
+                return Err(Error::Stopped(stop));
+            }
+            pause = POLL_INTERVAL.min(pause + pause / 8);
+        }
+        Ok(())
+    }
+
     /// Like [`start`](Self::start), on the transport that `connect` makes for this cluster and node.
     ///
     /// The transport must support addresses and `dial`. It authenticates its peers itself, so the config must have no secrets.
@@ -187,28 +209,6 @@ impl Cluster {
             observer: supervisor.publisher.observer(),
             task: Arc::new(Task::spawn(|shutdown| supervisor.run(shutdown))),
         }
-    }
-
-    /// Waits until the node is healthy, which may take until the other nodes have started. It is cancel safe.
-    ///
-    /// The node logs what it waits for, through `tracing`. Await this inside [`run_until`](Self::run_until), and a signal ends the wait.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::Stopped`] if the node stops first, or [`Error::Stopping`] if it is told to stop.
-    pub async fn ready(&self) -> Result<(), Error> {
-        let mut pause = Duration::from_millis(1);
-        while self.health().is_err() {
-            // A node that is already closing its services will soon give its reason.
-            if self.lifecycle.is_stopping() && !self.lifecycle.is_closing() {
-                return Err(Error::Stopping);
-            }
-            if let Ok(stop) = timeout(pause, self.stopped()).await {
-                return Err(Error::Stopped(stop));
-            }
-            pause = POLL_INTERVAL.min(pause + pause / 8);
-        }
-        Ok(())
     }
 
     /// This node's ID, which lasts as long as its directory.

@@ -16,21 +16,23 @@ use super::{Cluster, Error};
 
 /// The [manual](super::manual::embedding#stop-with-the-application) lists the steps of a stop.
 impl Cluster {
-    /// Returns a future that completes when the application should drain: after SIGTERM and [`stop_delay`](super::Config::stop_delay),
-    /// after SIGINT, or when the node stops for another reason. Pass it to your server's graceful shutdown.
+    /// Serves until a signal or a failure, and returns once the node has stopped. If your program serves requests of its own, use
+    /// [`run_until`](Self::run_until), which lets them finish.
     ///
-    /// From this call on, SIGTERM and SIGINT no longer end the process, so pass the server to [`run_until`](Self::run_until).
-    /// [`run`](Self::run) does not wait for the server, so it is only suitable after the server has ended.
+    /// After SIGTERM it [stops](Self::stop) the node when that is safe. SIGINT, or a second signal, ends that wait. A signal that came
+    /// after a call of [`stopping`](Self::stopping) counts too.
     ///
-    /// # Panics
+    /// # Cancel safety
     ///
-    /// Panics outside a Tokio runtime.
-    #[doc(alias("shutdown signal", "cancellation"))]
-    pub fn stopping(&self) -> impl Future<Output = ()> + Send + use<> {
-        // `run` and `run_until` return this error.
-        let _ = self.signals.start(&self.lifecycle);
-        let lifecycle = self.lifecycle.clone();
-        async move { lifecycle.draining().await }
+    /// A shutdown that has begun continues. The two signals still make the node unready, and do not end the process.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Stopped`] if a service has failed, for example on a full disk. Exit then, so that a supervisor restarts the process.
+    pub async fn run(&self) -> Result<(), Error> {
+        self.signals.start(&self.lifecycle)?;
+        self.lifecycle.draining().await;
+        self.leave().await
     }
 
     /// Serves until `application` has ended, then [stops](Self::stop) the node, and returns the application's result.
@@ -66,23 +68,21 @@ impl Cluster {
         output.ok_or(Error::NotDrained)
     }
 
-    /// Serves until a signal or a failure, and returns once the node has stopped. If your program serves requests of its own, use
-    /// [`run_until`](Self::run_until), which lets them finish.
+    /// Returns a future that completes when the application should drain: after SIGTERM and [`stop_delay`](super::Config::stop_delay),
+    /// after SIGINT, or when the node stops for another reason. Pass it to your server's graceful shutdown.
     ///
-    /// After SIGTERM it [stops](Self::stop) the node when that is safe. SIGINT, or a second signal, ends that wait. A signal that came
-    /// after a call of [`stopping`](Self::stopping) counts too.
+    /// From this call on, SIGTERM and SIGINT no longer end the process, so pass the server to [`run_until`](Self::run_until).
+    /// [`run`](Self::run) does not wait for the server, so it is only suitable after the server has ended.
     ///
-    /// # Cancel safety
+    /// # Panics
     ///
-    /// A shutdown that has begun continues. The two signals still make the node unready, and do not end the process.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::Stopped`] if a service has failed, for example on a full disk. Exit then, so that a supervisor restarts the process.
-    pub async fn run(&self) -> Result<(), Error> {
-        self.signals.start(&self.lifecycle)?;
-        self.lifecycle.draining().await;
-        self.leave().await
+    /// Panics outside a Tokio runtime.
+    #[doc(alias("shutdown signal", "cancellation"))]
+    pub fn stopping(&self) -> impl Future<Output = ()> + Send + use<> {
+        // `run` and `run_until` return this error.
+        let _ = self.signals.start(&self.lifecycle);
+        let lifecycle = self.lifecycle.clone();
+        async move { lifecycle.draining().await }
     }
 
     /// Stops the node when that is safe. It installs no signal handler, so it suits a program that handles signals itself.

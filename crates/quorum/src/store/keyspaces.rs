@@ -81,7 +81,6 @@ pub(super) mod consensus;
 #[doc(alias("dotted version vector", "multi-value register"))]
 #[derive(Clone, Debug)]
 pub struct Causal(pub(super) Handle);
-how!(Causal, levels);
 
 impl Causal {
     /// Returns the key's values and the context for replacing them.
@@ -157,6 +156,8 @@ impl Causal {
     }
 }
 
+how!(Causal, levels);
+
 /// The result of a causal read.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Siblings {
@@ -199,7 +200,6 @@ impl Siblings {
 #[doc(alias("LWW", "last write wins"))]
 #[derive(Clone, Debug)]
 pub struct LastWriter(pub(super) Handle);
-how!(LastWriter, levels);
 
 impl LastWriter {
     /// Returns the key's value, if any.
@@ -254,6 +254,8 @@ impl LastWriter {
     }
 }
 
+how!(LastWriter, levels);
+
 /// A handle to linearizable read/write registers (the ABD algorithm). Cloning is cheap.
 ///
 /// A read usually takes one round trip to a quorum, and a write takes two. Contention blocks neither. For
@@ -273,7 +275,6 @@ impl LastWriter {
 #[doc(alias("ABD", "linearizable", "atomic register"))]
 #[derive(Clone, Debug)]
 pub struct Register(pub(super) Handle);
-how!(Register);
 
 impl Register {
     /// Returns the register's value, if any.
@@ -304,3 +305,5 @@ impl Register {
         self.0.run(key, Action::WriteRegister { value: None }).await.map(drop)
     }
 }
+
+how!(Register);

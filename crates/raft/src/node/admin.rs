@@ -44,23 +44,6 @@ impl<S: StateMachine> Node<S> {
         self.any.change_members(change).await
     }
 
-    /// Removes this node from its cluster, for a process that will not return. Shut it down afterwards.
-    ///
-    /// With an [autopilot](crate::seed::Autopilot), the most current learner takes its vote in the same change, and the node
-    /// is not added again until it restarts.
-    ///
-    /// # Cancel safety
-    ///
-    /// The removal continues if the future is dropped.
-    ///
-    /// # Errors
-    ///
-    /// As for [`change_members`](Self::change_members). It can be repeated, also after the node was removed.
-    #[doc(alias("decommission"))]
-    pub async fn leave(&self) -> Result<(), AdminError> {
-        self.any.leave().await
-    }
-
     /// Fetches the committed member list from the leader, with each member's role and lag.
     ///
     /// # Cancel safety
@@ -72,23 +55,6 @@ impl<S: StateMachine> Node<S> {
     /// [`AdminError::NoLeader`] without a leader; [`local_members`](Node::local_members) still works then.
     pub async fn members(&self) -> Result<Members, AdminError> {
         self.any.members().await
-    }
-
-    /// Returns the member list as this node knows it, which may be stale. It needs no leader.
-    ///
-    /// # Errors
-    ///
-    /// [`AdminError`] if the node is overloaded or has stopped.
-    pub async fn local_members(&self) -> Result<Members, AdminError> {
-        self.any.local_members().await
-    }
-
-    /// The members that ask the [autopilot](crate::seed::Autopilot) for another number of voters than this node does.
-    ///
-    /// A leader compares itself with all members, and a follower with its leader. The node stays healthy meanwhile, so that a
-    /// rolling restart can change the number.
-    pub fn disagreements(&self) -> Vec<Disagreement> {
-        self.any.seeding.as_ref().map(|seeding| seeding.disagreements()).unwrap_or_default()
     }
 
     /// Makes a voter the leader, and returns once it leads. Call it on any member.
@@ -107,6 +73,40 @@ impl<S: StateMachine> Node<S> {
     #[doc(alias("TimeoutNow", "move leader"))]
     pub async fn transfer_leadership(&self, to: impl Into<NodeId>) -> Result<(), AdminError> {
         self.any.transfer_leadership(to.into()).await
+    }
+
+    /// Removes this node from its cluster, for a process that will not return. Shut it down afterwards.
+    ///
+    /// With an [autopilot](crate::seed::Autopilot), the most current learner takes its vote in the same change, and the node
+    /// is not added again until it restarts.
+    ///
+    /// # Cancel safety
+    ///
+    /// The removal continues if the future is dropped.
+    ///
+    /// # Errors
+    ///
+    /// As for [`change_members`](Self::change_members). It can be repeated, also after the node was removed.
+    #[doc(alias("decommission"))]
+    pub async fn leave(&self) -> Result<(), AdminError> {
+        self.any.leave().await
+    }
+
+    /// Returns the member list as this node knows it, which may be stale. It needs no leader.
+    ///
+    /// # Errors
+    ///
+    /// [`AdminError`] if the node is overloaded or has stopped.
+    pub async fn local_members(&self) -> Result<Members, AdminError> {
+        self.any.local_members().await
+    }
+
+    /// The members that ask the [autopilot](crate::seed::Autopilot) for another number of voters than this node does.
+    ///
+    /// A leader compares itself with all members, and a follower with its leader. The node stays healthy meanwhile, so that a
+    /// rolling restart can change the number.
+    pub fn disagreements(&self) -> Vec<Disagreement> {
+        self.any.seeding.as_ref().map(|seeding| seeding.disagreements()).unwrap_or_default()
     }
 
     /// Takes a snapshot that holds every command acknowledged before the call, and discards that part of this node's log.

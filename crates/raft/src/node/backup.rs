@@ -16,23 +16,6 @@ use crate::types::identity::Instance;
 use crate::types::state_machine::StateMachine;
 
 impl<S: StateMachine> Node<S> {
-    /// Takes a backup that holds every command acknowledged before the call. Call it on any member.
-    ///
-    /// It costs one linearizable read and one snapshot, which is held in memory. For a large state, use
-    /// [`backup_to`](Node::backup_to).
-    ///
-    /// # Cancel safety
-    ///
-    /// The call has no effect.
-    ///
-    /// # Errors
-    ///
-    /// As for [`read`](Node::read), or [`ReadError::Unencodable`] if the state machine's snapshot fails or panics. The
-    /// node runs on.
-    pub async fn backup(&self) -> Result<Backup, ReadError> {
-        self.any.backup().await
-    }
-
     /// Streams a [`backup`](Node::backup) to a new file, and returns the last entry that it includes.
     ///
     /// It buffers 256 KiB besides what the state machine's [`SnapshotWriter`](crate::SnapshotWriter) holds. The file
@@ -49,6 +32,23 @@ impl<S: StateMachine> Node<S> {
     pub async fn backup_to(&self, path: impl AsRef<Path>) -> Result<EntryId, BackupError> {
         let path = path.as_ref().to_owned();
         self.any.backup_to(path).await
+    }
+
+    /// Takes a backup that holds every command acknowledged before the call. Call it on any member.
+    ///
+    /// It costs one linearizable read and one snapshot, which is held in memory. For a large state, use
+    /// [`backup_to`](Node::backup_to).
+    ///
+    /// # Cancel safety
+    ///
+    /// The call has no effect.
+    ///
+    /// # Errors
+    ///
+    /// As for [`read`](Node::read), or [`ReadError::Unencodable`] if the state machine's snapshot fails or panics. The
+    /// node runs on.
+    pub async fn backup(&self) -> Result<Backup, ReadError> {
+        self.any.backup().await
     }
 
     /// Has this node's backups name their service. It is for `quorate::Cluster`, and only the first call counts.

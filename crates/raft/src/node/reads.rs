@@ -36,39 +36,6 @@ impl<S: StateMachine> Node<S> {
         self.any.read(Some(ReadLevel::Linearizable), erased(read)).await
     }
 
-    /// Runs a linearizable read that can depend on the [time](QueryContext::time), such as a check for expiry.
-    ///
-    /// ```
-    /// use std::time::SystemTime;
-    ///
-    /// use quorate_raft::{Node, ReadError, StateMachine};
-    ///
-    /// async fn has_passed(
-    ///     node: &Node<impl StateMachine>,
-    ///     expiry: SystemTime,
-    /// ) -> Result<bool, ReadError> {
-    ///     node.read_with_context(move |_state, context| context.time() >= expiry).await
-    /// }
-    /// ```
-    ///
-    /// If the closure asks for the time and that is out of date, the node commits an entry with the leader's time and runs a clone
-    /// of the closure. Otherwise the call costs the same as [`read`](Node::read).
-    ///
-    /// # Cancel safety
-    ///
-    /// As for [`read`](Node::read).
-    ///
-    /// # Errors
-    ///
-    /// As for [`read`](Node::read).
-    pub async fn read_with_context<R: Send + 'static>(
-        &self,
-        read: impl FnOnce(&S, &QueryContext) -> R + Clone + Send + 'static,
-    ) -> Result<R, ReadError> {
-        let read = move |state: &dyn Any, context: &QueryContext| read(downcast(state), context);
-        self.any.read_with_context(Some(ReadLevel::Linearizable), read).await
-    }
-
     /// Runs a lease read: linearizable while each clock keeps to its
     /// [`lease_drift_ppm`](crate::Config::lease_drift_ppm).
     ///
@@ -155,6 +122,39 @@ impl<S: StateMachine> Node<S> {
         read: impl FnOnce(&S) -> R + Send + 'static,
     ) -> Result<R, ReadError> {
         self.any.read(None, erased(read)).await
+    }
+
+    /// Runs a linearizable read that can depend on the [time](QueryContext::time), such as a check for expiry.
+    ///
+    /// ```
+    /// use std::time::SystemTime;
+    ///
+    /// use quorate_raft::{Node, ReadError, StateMachine};
+    ///
+    /// async fn has_passed(
+    ///     node: &Node<impl StateMachine>,
+    ///     expiry: SystemTime,
+    /// ) -> Result<bool, ReadError> {
+    ///     node.read_with_context(move |_state, context| context.time() >= expiry).await
+    /// }
+    /// ```
+    ///
+    /// If the closure asks for the time and that is out of date, the node commits an entry with the leader's time and runs a clone
+    /// of the closure. Otherwise the call costs the same as [`read`](Node::read).
+    ///
+    /// # Cancel safety
+    ///
+    /// As for [`read`](Node::read).
+    ///
+    /// # Errors
+    ///
+    /// As for [`read`](Node::read).
+    pub async fn read_with_context<R: Send + 'static>(
+        &self,
+        read: impl FnOnce(&S, &QueryContext) -> R + Clone + Send + 'static,
+    ) -> Result<R, ReadError> {
+        let read = move |state: &dyn Any, context: &QueryContext| read(downcast(state), context);
+        self.any.read_with_context(Some(ReadLevel::Linearizable), read).await
     }
 }
 

@@ -1,6 +1,7 @@
 //! Starts a node: checks its config, recovers its storage and starts its tasks.
 
 use std::hash::{Hash, Hasher};
+use std::marker::PhantomData;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
@@ -10,28 +11,90 @@ use quorate_driver::simulation;
 use quorate_transport::Transport;
 use tokio::task::spawn_blocking;
 
-use super::AnyNode;
 use super::driver::seed::{self, Seeding};
 use super::driver::{self, Gauge, Opened, Running};
 use super::links::{Links, TransportGroups, addresses};
 use super::read_clock::ReadClock;
 use super::sessions::Sessions;
 use super::stop::{self, StopReason};
+use super::{AnyNode, Node};
 use crate::engine::status::Availability;
-use crate::engine::{AnyApplier, ApplyError, Engine};
+use crate::engine::{AnyApplier, Applier, ApplyError, Engine};
 use crate::storage::{Damage, HealthCheck, Recovered, Storage, StorageError};
 use crate::types::config::{Config, Draws};
 use crate::types::error::{SettingError, StartError};
 use crate::types::membership::Configuration;
+use crate::types::state_machine::StateMachine;
+use crate::types::state_machine::interceptor::Interceptor;
+
+impl<S: StateMachine> Node<S> {
+    /// Starts a node. See the [example](Node). Nodes that are given the same `transport` share it, if each has its own
+    /// [`Config::group`](Config::group()).
+    ///
+    /// `machine` is the initial state. A stored snapshot is restored into it before this returns. Later
+    /// commands are applied once they are known to be committed, and [`read`](Node::read) waits for them.
+    /// Byte limits in `config` are lowered to fit the transport and the storage.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future stops any tasks that it started.
+    ///
+    /// # Errors
+    ///
+    /// [`StartError`]. Nothing is left running.
+    pub async fn start(
+        config: Config,
+        storage: impl Storage,
+        machine: S,
+        transport: Arc<dyn Transport>,
+    ) -> Result<Self, StartError> {
+        let links = transport_links(&config, transport)?;
+        Self::start_intercepted(config, storage, machine, links, Draws::random()?, None).await
+    }
+
+    /// Starts a node with explicit [`Links`] and random values. See the [example](super::links::TransportGroups).
+    ///
+    /// Use it with [`TransportGroups`](super::links::TransportGroups), for custom links, and in tests.
+    /// `draws.boot` must be new for this node and group.
+    ///
+    /// # Cancel safety
+    ///
+    /// As for [`start`](Node::start).
+    ///
+    /// # Errors
+    ///
+    /// As for [`start`](Node::start).
+    pub async fn start_with(
+        config: Config,
+        storage: impl Storage,
+        machine: S,
+        links: Arc<dyn Links>,
+        draws: Draws,
+    ) -> Result<Self, StartError> {
+        Self::start_intercepted(config, storage, machine, links, draws, None).await
+    }
+
+    /// For `quorate-harness` only.
+    #[doc(hidden)]
+    pub async fn start_intercepted(
+        config: Config,
+        storage: impl Storage,
+        machine: S,
+        links: Arc<dyn Links>,
+        draws: Draws,
+        interceptor: Option<Box<dyn Interceptor<S>>>,
+    ) -> Result<Self, StartError> {
+        let applier = Box::new(move || Ok(Applier::new(machine)?.into_any(interceptor)));
+        let any = start(config, Box::new(storage), applier, links, draws).await?;
+        Ok(Self { any, machine: PhantomData })
+    }
+}
 
 /// Wraps the user's state machine. It reads the state machine's database, so it runs only after the storage is claimed.
-pub(super) type NewApplier = Box<dyn FnOnce() -> Result<Box<AnyApplier>, ApplyError> + Send>;
+type NewApplier = Box<dyn FnOnce() -> Result<Box<AnyApplier>, ApplyError> + Send>;
 
 /// The links of the config's group on a transport.
-pub(super) fn transport_links(
-    config: &Config,
-    transport: Arc<dyn Transport>,
-) -> Result<Arc<dyn Links>, StartError> {
+fn transport_links(config: &Config, transport: Arc<dyn Transport>) -> Result<Arc<dyn Links>, StartError> {
     if transport.local().node != config.node {
         let value = format!("{} (the transport's is {})", config.node, transport.local().node);
         return Err(rejected(SettingError::new("node", "must equal the transport's node ID", value)));
@@ -40,7 +103,7 @@ pub(super) fn transport_links(
 }
 
 /// The future is boxed, because the crate that polls an `async fn` compiles its body.
-pub(super) fn start(
+fn start(
     config: Config,
     storage: Box<dyn Storage>,
     applier: NewApplier,

@@ -90,20 +90,6 @@ impl Limits {
 }
 
 impl Log {
-    /// Opens or creates the log in a directory, and returns the storage of group 0. For a node that has peers, prefer
-    /// [`open_healing`](Log::open_healing), which replaces a corrupt log from them. This form suits a single node, a restore
-    /// and a forced recovery.
-    ///
-    /// # Errors
-    ///
-    /// [`StorageError::Unavailable`] if the log is already open or cannot be read, or if `quorate-admin restore` was
-    /// interrupted or has just written it into the directory above or below.
-    /// [`StorageError::Damaged`] if it is corrupt. A failed write gives [`StorageError::Full`] or
-    /// [`StorageError::Failed`].
-    pub fn open(path: impl AsRef<Path>) -> Result<Self, StorageError> {
-        Self::open_directory(path.as_ref(), default_config())
-    }
-
     /// Like [`open`](Log::open), for a node that [heals from its peers](crate::manual::repair) if the log is corrupt, now or later.
     /// The node also turns [`quarantine`](crate::Config::quarantine) on.
     ///
@@ -116,6 +102,20 @@ impl Log {
     #[doc(alias("self-healing", "repair"))]
     pub fn open_healing(path: impl AsRef<Path>) -> Result<Self, StorageError> {
         Self::open_directory_healing(path.as_ref(), default_config())
+    }
+
+    /// Opens or creates the log in a directory, and returns the storage of group 0. For a node that has peers, prefer
+    /// [`open_healing`](Log::open_healing), which replaces a corrupt log from them. This form suits a single node, a restore
+    /// and a forced recovery.
+    ///
+    /// # Errors
+    ///
+    /// [`StorageError::Unavailable`] if the log is already open or cannot be read, or if `quorate-admin restore` was
+    /// interrupted or has just written it into the directory above or below.
+    /// [`StorageError::Damaged`] if it is corrupt. A failed write gives [`StorageError::Full`] or
+    /// [`StorageError::Failed`].
+    pub fn open(path: impl AsRef<Path>) -> Result<Self, StorageError> {
+        Self::open_directory(path.as_ref(), default_config())
     }
 
     /// Like [`open`](Log::open), with other settings, such as smaller segments for a log that takes less disk space. The files

@@ -313,19 +313,6 @@ impl Config {
         }
     }
 
-    /// Forms or joins the cluster of the processes behind a name. All of them can run the same program with the same
-    /// settings. [Deployment](crate::manual::deployment) states what a seed must list.
-    #[must_use]
-    pub fn seed(self, seed: Seed) -> Self {
-        Self { seed: Some(seed), ..self }
-    }
-
-    /// Sets the [group's ID](#structfield.group).
-    #[must_use]
-    pub fn group(self, group: u64) -> Self {
-        Self { group, ..self }
-    }
-
     /// Lists the cluster's members and their addresses. Keep it for restarts and after a lost disk.
     ///
     /// A new cluster forms only when all listed nodes are running with empty storage and the same list. In
@@ -359,6 +346,19 @@ impl Config {
         self.bootstrap = is_listed.then(|| self.addresses.keys().copied().collect());
         self.bootstrap_requires_all = true;
         self
+    }
+
+    /// Forms or joins the cluster of the processes behind a name. All of them can run the same program with the same
+    /// settings. [Deployment](crate::manual::deployment) states what a seed must list.
+    #[must_use]
+    pub fn seed(self, seed: Seed) -> Self {
+        Self { seed: Some(seed), ..self }
+    }
+
+    /// Sets the [group's ID](#structfield.group).
+    #[must_use]
+    pub fn group(self, group: u64) -> Self {
+        Self { group, ..self }
     }
 
     /// Lists the initial voters, for a transport that already knows their addresses. It has an effect only on

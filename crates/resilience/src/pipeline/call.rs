@@ -5,6 +5,7 @@ mod racing;
 use std::future::Future;
 use std::ops::Deref;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use pin_project_lite::pin_project;
@@ -13,8 +14,40 @@ use quorate_core::Time;
 use super::fallback::or_answer;
 use super::flow::{Flow, Next, release};
 use super::sleeping::{is_over, set_sleep, wakes_at};
-use super::{CallContext, CallError, Judge, Pipeline, Verdict};
+use super::{ByResult, CallContext, CallError, Judge, Pipeline, Verdict};
 use crate::{Caller, Deadline, Timer};
+
+impl<C: Timer> Pipeline<C> {
+    /// Runs an async operation through the stages, invoking `op` once per attempt or hedge.
+    ///
+    /// Before awaiting, you can set a deadline with [`Call::until`] and a classifier with [`Call::judged`]. By default
+    /// an `Err` has an unknown outcome, so it is retried only with [`Stages::idempotent`](super::Stages::idempotent).
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future drops the operation and releases its probe slots and concurrency permits, without recording
+    /// a result.
+    pub fn call<Op, Fut, T, E>(&self, op: Op) -> Call<&Self, C, Op, ByResult>
+    where
+        Op: FnMut(CallContext) -> Fut,
+        Fut: Future<Output = Result<T, E>>,
+    {
+        Call::new(self, op, ByResult)
+    }
+
+    /// Like [`call`](Self::call), but the future holds an `Arc` of the pipeline, so it can be spawned.
+    ///
+    /// # Cancel safety
+    ///
+    /// See [`call`](Self::call).
+    pub fn call_owned<Op, Fut, T, E>(self: &Arc<Self>, op: Op) -> Call<Arc<Self>, C, Op, ByResult>
+    where
+        Op: FnMut(CallContext) -> Fut,
+        Fut: Future<Output = Result<T, E>>,
+    {
+        Call::new(self.clone(), op, ByResult)
+    }
+}
 
 /// An async operation, started once per attempt or hedge. Closures from [`CallContext`] to a future of a `Result`
 /// implement it.

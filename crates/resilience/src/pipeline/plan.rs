@@ -5,9 +5,23 @@ use std::time::Duration;
 
 use quorate_core::Time;
 
+use super::Pipeline;
 use super::gate::{Gate, GateKind};
 use super::stages::{Limit, Stage, StageError, StageWarning, Stages};
-use crate::{Budget, HedgePolicy, Observer, RetryConfig, RetryPolicy, clock};
+use crate::{Budget, Clock, HedgePolicy, Observer, RetryConfig, RetryPolicy, clock};
+
+impl<C: Clock> Pipeline<C> {
+    /// Creates a pipeline. `name` identifies it in events and in a [`Registry`](super::Registry).
+    ///
+    /// # Errors
+    ///
+    /// [`StageError`] if the combination of stages is invalid.
+    pub fn new(name: &str, clock: C, stages: Stages) -> Result<Self, StageError> {
+        let plan = Plan::of(stages)?;
+        plan.warn(name);
+        Ok(Self::with_plan(name, clock, plan))
+    }
+}
 
 /// An immutable, validated form of the stages.
 pub(super) struct Plan {

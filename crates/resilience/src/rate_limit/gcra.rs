@@ -46,6 +46,29 @@ impl RateLimiter {
         Self { state: Apart::default(), terms: Terms::new(quota, Fresh::KeepsWhatIsLeft) }
     }
 
+    /// Takes one permit, without waiting.
+    ///
+    /// # Errors
+    ///
+    /// [`RejectedBy::RateLimited`](crate::RejectedBy::RateLimited), with the time until the next permit.
+    #[inline]
+    pub fn check(&self, now: Time) -> Result<(), Rejected> {
+        self.state.cell.take_one(self.asked(now)).map(drop)
+    }
+
+    /// Takes all `permits` or none. A request for zero succeeds.
+    ///
+    /// # Errors
+    ///
+    /// [`RejectedBy::RateLimited`](crate::RejectedBy::RateLimited) with the time until they are available, or
+    /// [`RejectedBy::AboveBurst`](crate::RejectedBy::AboveBurst) if `permits` exceeds the burst.
+    pub fn check_n(&self, now: Time, permits: u32) -> Result<(), Rejected> {
+        if permits == 0 {
+            return Ok(());
+        }
+        self.take(now, permits, Duration::ZERO).map(drop)
+    }
+
     /// Lets [`reserve`](Self::reserve) take permits up to `ahead_max` in advance, capped at 1 day.
     #[must_use]
     pub fn with_reservations(self, ahead_max: Duration) -> Self {
@@ -75,29 +98,6 @@ impl RateLimiter {
     /// Returns the number of permits available now.
     pub fn remaining(&self, now: Time) -> u32 {
         self.state.cell.left(self.asked(now))
-    }
-
-    /// Takes one permit, without waiting.
-    ///
-    /// # Errors
-    ///
-    /// [`RejectedBy::RateLimited`](crate::RejectedBy::RateLimited), with the time until the next permit.
-    #[inline]
-    pub fn check(&self, now: Time) -> Result<(), Rejected> {
-        self.state.cell.take_one(self.asked(now)).map(drop)
-    }
-
-    /// Takes all `permits` or none. A request for zero succeeds.
-    ///
-    /// # Errors
-    ///
-    /// [`RejectedBy::RateLimited`](crate::RejectedBy::RateLimited) with the time until they are available, or
-    /// [`RejectedBy::AboveBurst`](crate::RejectedBy::AboveBurst) if `permits` exceeds the burst.
-    pub fn check_n(&self, now: Time, permits: u32) -> Result<(), Rejected> {
-        if permits == 0 {
-            return Ok(());
-        }
-        self.take(now, permits, Duration::ZERO).map(drop)
     }
 
     /// Reserves `permits` if they become available within `patience`. Sleep for [`Reservation::wait`] before using

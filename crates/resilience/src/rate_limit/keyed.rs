@@ -115,6 +115,25 @@ impl KeyedLimiter {
         })
     }
 
+    /// Takes one permit for `key`, without waiting.
+    ///
+    /// # Errors
+    ///
+    /// [`RejectedBy::RateLimited`] with the time until the key's next permit, or [`RejectedBy::TooManyKeys`].
+    #[inline]
+    pub fn check<K: LimiterKey + ?Sized>(&self, now: Time, key: &K) -> Result<(), Rejected> {
+        self.check_hash(now, key.hash(self.seed), 1)
+    }
+
+    /// Takes all `permits` for `key` or none. A request for zero succeeds.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`check`](Self::check), or [`RejectedBy::AboveBurst`] if `permits` exceeds the burst.
+    pub fn check_n<K: LimiterKey + ?Sized>(&self, now: Time, key: &K, permits: u32) -> Result<(), Rejected> {
+        if permits == 0 { Ok(()) } else { self.check_hash(now, key.hash(self.seed), permits) }
+    }
+
     /// Sets how new keys are handled when the table is full.
     #[must_use]
     pub fn when_full(mut self, full: KeysFull) -> Self {
@@ -136,25 +155,6 @@ impl KeyedLimiter {
     /// Returns the per-key quota.
     pub fn quota(&self) -> Quota {
         self.terms.quota()
-    }
-
-    /// Takes one permit for `key`, without waiting.
-    ///
-    /// # Errors
-    ///
-    /// [`RejectedBy::RateLimited`] with the time until the key's next permit, or [`RejectedBy::TooManyKeys`].
-    #[inline]
-    pub fn check<K: LimiterKey + ?Sized>(&self, now: Time, key: &K) -> Result<(), Rejected> {
-        self.check_hash(now, key.hash(self.seed), 1)
-    }
-
-    /// Takes all `permits` for `key` or none. A request for zero succeeds.
-    ///
-    /// # Errors
-    ///
-    /// Those of [`check`](Self::check), or [`RejectedBy::AboveBurst`] if `permits` exceeds the burst.
-    pub fn check_n<K: LimiterKey + ?Sized>(&self, now: Time, key: &K, permits: u32) -> Result<(), Rejected> {
-        if permits == 0 { Ok(()) } else { self.check_hash(now, key.hash(self.seed), permits) }
     }
 
     /// The hash that identifies `key`.

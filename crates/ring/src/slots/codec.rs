@@ -6,82 +6,64 @@ use super::{Slots, VACANT};
 use crate::encoding::{Kind, Reader, Writer};
 use crate::{Error, PlacementId};
 
-impl Slots {
-    /// Encodes the table, including any migration in progress.
-    ///
-    /// Uses the framing of [`Ring::encode`](crate::Ring::encode) with the magic `QS`. The body holds:
-    ///
-    /// 1. The epoch, the members and the delta-coded IDs of leaving nodes.
-    /// 2. The slot count and the replication factor.
-    /// 3. The primaries, as runs of length and node index.
-    /// 4. The indices of each slot's other replicas.
-    /// 5. If zones are set, each node's ID delta and zone number.
-    ///
-    /// Indices start at 1, with members before leaving nodes. Zero means unassigned.
-    pub fn encode(&self) -> Vec<u8> {
-        let mut writer = Writer::new(Kind::Slots, PlacementId::V1);
-        writer.number(self.epoch);
-        writer.nodes(self.nodes.iter().copied());
-        writer.ids(self.leaving());
-        writer.number(self.owners.len() as u64);
-        writer.number(u64::from(self.copies));
-        let from_one = |number: u32| u64::from(number.wrapping_add(1));
-        for run in self.owners.chunk_by(|left, right| left == right) {
-            writer.number(run.len() as u64);
-            writer.number(run.first().map_or(0, |owner| from_one(*owner)));
-        }
-        self.replicas.iter().for_each(|holder| writer.number(from_one(*holder)));
-        if !self.zones.is_empty() {
-            writer.numbered(self.zones.iter().copied());
-        }
-        writer.finish()
+pub(super) fn encode(slots: &Slots) -> Vec<u8> {
+    let mut writer = Writer::new(Kind::Slots, PlacementId::V1);
+    writer.number(slots.epoch);
+    writer.nodes(slots.nodes.iter().copied());
+    writer.ids(slots.leaving());
+    writer.number(slots.owners.len() as u64);
+    writer.number(u64::from(slots.copies));
+    let from_one = |number: u32| u64::from(number.wrapping_add(1));
+    for run in slots.owners.chunk_by(|left, right| left == right) {
+        writer.number(run.len() as u64);
+        writer.number(run.first().map_or(0, |owner| from_one(*owner)));
     }
+    slots.replicas.iter().for_each(|holder| writer.number(from_one(*holder)));
+    if !slots.zones.is_empty() {
+        writer.numbered(slots.zones.iter().copied());
+    }
+    writer.finish()
+}
 
-    /// Decodes the output of [`encode`](Self::encode). Memory is bounded by 4 MiB plus 20 bytes per input byte.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::Encoding`] for corrupt or non-canonical input, or an unknown version.
-    pub fn decode(bytes: &[u8]) -> Result<Self, Error> {
-        let (mut reader, _) = Reader::open(bytes, Kind::Slots)?;
-        let epoch = reader.number()?;
-        let nodes = reader.nodes()?;
-        let leaving = reader.ids()?;
-        let ids: Vec<NodeId> = nodes.iter().map(|node| node.id).chain(leaving.iter().copied()).collect();
-        let count = reader.number_u32()?;
-        if !(1..=Self::COUNT_MAX).contains(&count) {
-            return Err(reader.error("a number of slots outside 1 to 1,048,576"));
-        }
-        let copies = reader.number_u32()?;
-        if !(1..=Self::COPIES_MAX).contains(&copies) {
-            return Err(reader.error("a number of copies outside 1 to 16"));
-        }
-        let owners = owners(&mut reader, count as usize, ids.len())?;
-        let mut replicas = Vec::new();
-        for owner in owners.iter().filter(|_| copies > 1) {
-            let from = replicas.len();
-            for _ in 1..copies {
-                let holder = number(&mut reader, ids.len())?;
-                let before = *replicas[from..].last().unwrap_or(owner);
-                let twice = *owner == holder || replicas[from..].contains(&holder);
-                if holder != VACANT && (twice || before == VACANT) {
-                    return Err(reader.error("a slot's replica list has a duplicate or a gap"));
-                }
-                replicas.push(holder);
-            }
-        }
-        let zones = if reader.finish().is_ok() { Vec::new() } else { zones(&mut reader)? };
-        reader.finish()?;
-        let mut slots = Self { nodes, ids, owners, replicas, copies, zones, live: 0, epoch };
-        slots.renumber();
-        if slots.leaving() != leaving {
-            return Err(reader.error("a leaving node is also a member or holds no slot"));
-        }
-        if slots.nodes.iter().any(|node| slots.zone(node.id).is_err()) {
-            return Err(reader.error("a member without a zone"));
-        }
-        Ok(slots)
+pub(super) fn decode(bytes: &[u8]) -> Result<Slots, Error> {
+    let (mut reader, _) = Reader::open(bytes, Kind::Slots)?;
+    let epoch = reader.number()?;
+    let nodes = reader.nodes()?;
+    let leaving = reader.ids()?;
+    let ids: Vec<NodeId> = nodes.iter().map(|node| node.id).chain(leaving.iter().copied()).collect();
+    let count = reader.number_u32()?;
+    if !(1..=Slots::COUNT_MAX).contains(&count) {
+        return Err(reader.error("a number of slots outside 1 to 1,048,576"));
     }
+    let copies = reader.number_u32()?;
+    if !(1..=Slots::COPIES_MAX).contains(&copies) {
+        return Err(reader.error("a number of copies outside 1 to 16"));
+    }
+    let owners = owners(&mut reader, count as usize, ids.len())?;
+    let mut replicas = Vec::new();
+    for owner in owners.iter().filter(|_| copies > 1) {
+        let from = replicas.len();
+        for _ in 1..copies {
+            let holder = number(&mut reader, ids.len())?;
+            let before = *replicas[from..].last().unwrap_or(owner);
+            let twice = *owner == holder || replicas[from..].contains(&holder);
+            if holder != VACANT && (twice || before == VACANT) {
+                return Err(reader.error("a slot's replica list has a duplicate or a gap"));
+            }
+            replicas.push(holder);
+        }
+    }
+    let zones = if reader.finish().is_ok() { Vec::new() } else { zones(&mut reader)? };
+    reader.finish()?;
+    let mut slots = Slots { nodes, ids, owners, replicas, copies, zones, live: 0, epoch };
+    slots.renumber();
+    if slots.leaving() != leaving {
+        return Err(reader.error("a leaving node is also a member or holds no slot"));
+    }
+    if slots.nodes.iter().any(|node| slots.zone(node.id).is_err()) {
+        return Err(reader.error("a member without a zone"));
+    }
+    Ok(slots)
 }
 
 /// Reads the nodes' zones, which must be numbered densely from 0.

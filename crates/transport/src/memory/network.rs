@@ -74,6 +74,72 @@ impl MemoryNetwork {
         Self::with_config(cluster, MemoryConfig::default())
     }
 
+    /// Adds a node with a new boot ID. If the node is already present, its old transport is crashed first.
+    ///
+    /// The address of node 7 is `memory:7`.
+    #[doc(alias = "restart")]
+    pub fn join(&self, node: NodeId) -> MemoryTransport {
+        self.join_at(node, &node.to_string())
+    }
+
+    /// Partitions a node from all nodes that have joined so far.
+    pub fn isolate(&self, node: NodeId) {
+        let others: Vec<NodeId> =
+            self.0.lock().known.iter().copied().filter(|other| *other != node).collect();
+        for other in others {
+            self.cut(node, other);
+        }
+    }
+
+    /// Heals all partitions.
+    #[doc(alias = "heal_all")]
+    pub fn mend_all(&self) {
+        let mut net = self.0.lock();
+        for (from, to) in std::mem::take(&mut net.cuts) {
+            net.tell_up(from, to);
+        }
+    }
+
+    /// Partitions two nodes in both directions. Queued messages are lost and calls in flight fail.
+    #[doc(alias = "partition")]
+    pub fn cut(&self, a: NodeId, b: NodeId) {
+        self.cut_one_way(a, b);
+        self.cut_one_way(b, a);
+    }
+
+    /// Partitions one direction. Responses travelling from `from` to `to` are lost too.
+    pub fn cut_one_way(&self, from: NodeId, to: NodeId) {
+        let link = {
+            let mut net = self.0.lock();
+            if net.cuts.insert((from, to)) {
+                net.tell_down(from, to, Reason::Disconnected);
+            }
+            net.links.remove(&(from, to))
+        };
+        if let Some(link) = link {
+            link.cut();
+        }
+    }
+
+    /// Heals the partition between two nodes.
+    #[doc(alias = "heal")]
+    pub fn mend(&self, a: NodeId, b: NodeId) {
+        let mut net = self.0.lock();
+        for (from, to) in [(a, b), (b, a)] {
+            if net.cuts.remove(&(from, to)) {
+                net.tell_up(from, to);
+            }
+        }
+    }
+
+    /// Simulates a process crash. Does nothing if the node is not running.
+    pub fn crash(&self, node: NodeId) {
+        let member = self.0.lock().members.get(&node).cloned();
+        if let Some(member) = member {
+            self.0.leave(&member);
+        }
+    }
+
     /// Creates a network with custom limits.
     ///
     /// # Panics
@@ -81,14 +147,6 @@ impl MemoryNetwork {
     /// If called outside a Tokio runtime.
     pub fn with_config(cluster: ClusterId, config: MemoryConfig) -> Self {
         Self(Arc::new(Shared { cluster, config, runtime: Handle::current(), net: Mutex::default() }))
-    }
-
-    /// Adds a node with a new boot ID. If the node is already present, its old transport is crashed first.
-    ///
-    /// The address of node 7 is `memory:7`.
-    #[doc(alias = "restart")]
-    pub fn join(&self, node: NodeId) -> MemoryTransport {
-        self.join_at(node, &node.to_string())
     }
 
     /// Like [`join`](Self::join), at the address `memory:{name}`. Peers that hold another address for the node cannot
@@ -122,64 +180,6 @@ impl MemoryNetwork {
     pub fn set_seed(&self, seed: &str, addresses: impl IntoIterator<Item = impl ToString>) {
         let addresses = addresses.into_iter().map(|address| address.to_string()).collect();
         self.0.lock().seeds.insert(seed.to_owned(), addresses);
-    }
-
-    /// Simulates a process crash. Does nothing if the node is not running.
-    pub fn crash(&self, node: NodeId) {
-        let member = self.0.lock().members.get(&node).cloned();
-        if let Some(member) = member {
-            self.0.leave(&member);
-        }
-    }
-
-    /// Partitions two nodes in both directions. Queued messages are lost and calls in flight fail.
-    #[doc(alias = "partition")]
-    pub fn cut(&self, a: NodeId, b: NodeId) {
-        self.cut_one_way(a, b);
-        self.cut_one_way(b, a);
-    }
-
-    /// Partitions one direction. Responses travelling from `from` to `to` are lost too.
-    pub fn cut_one_way(&self, from: NodeId, to: NodeId) {
-        let link = {
-            let mut net = self.0.lock();
-            if net.cuts.insert((from, to)) {
-                net.tell_down(from, to, Reason::Disconnected);
-            }
-            net.links.remove(&(from, to))
-        };
-        if let Some(link) = link {
-            link.cut();
-        }
-    }
-
-    /// Partitions a node from all nodes that have joined so far.
-    pub fn isolate(&self, node: NodeId) {
-        let others: Vec<NodeId> =
-            self.0.lock().known.iter().copied().filter(|other| *other != node).collect();
-        for other in others {
-            self.cut(node, other);
-        }
-    }
-
-    /// Heals the partition between two nodes.
-    #[doc(alias = "heal")]
-    pub fn mend(&self, a: NodeId, b: NodeId) {
-        let mut net = self.0.lock();
-        for (from, to) in [(a, b), (b, a)] {
-            if net.cuts.remove(&(from, to)) {
-                net.tell_up(from, to);
-            }
-        }
-    }
-
-    /// Heals all partitions.
-    #[doc(alias = "heal_all")]
-    pub fn mend_all(&self) {
-        let mut net = self.0.lock();
-        for (from, to) in std::mem::take(&mut net.cuts) {
-            net.tell_up(from, to);
-        }
     }
 }
 

@@ -42,7 +42,6 @@ impl Store {
 #[doc(alias("CASPaxos", "Paxos", "lightweight transaction"))]
 #[derive(Clone, Debug)]
 pub struct Consensus(pub(in crate::store) Handle);
-how!(Consensus);
 
 impl Consensus {
     /// Returns the register's value, if any.
@@ -94,6 +93,8 @@ impl Consensus {
         })
     }
 }
+
+how!(Consensus);
 
 /// The result of a compare-and-set.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -1,0 +1,40 @@
+//! Opens keyspace handles and sessions.
+
+use quorate_storage::KeyspaceId;
+
+use super::{Causal, KeyspaceError, LastWriter, Register, Session, Store};
+use crate::keyspace::Manner;
+
+impl Store {
+    /// Returns a handle to a last-writer-wins keyspace.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the keyspace is not in [`Config::keyspaces`](crate::Config::keyspaces) or has another mode.
+    pub fn last_writer(&self, keyspace: KeyspaceId) -> Result<LastWriter, KeyspaceError> {
+        self.handle(keyspace, Manner::LastWriter).map(LastWriter)
+    }
+
+    /// Returns a handle to a causal keyspace, which keeps concurrent writes as siblings.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the keyspace is not in [`Config::keyspaces`](crate::Config::keyspaces) or has another mode.
+    pub fn causal(&self, keyspace: KeyspaceId) -> Result<Causal, KeyspaceError> {
+        self.handle(keyspace, Manner::Causal).map(Causal)
+    }
+
+    /// Returns a handle to a keyspace of linearizable registers.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the keyspace is not in [`Config::keyspaces`](crate::Config::keyspaces) or has another mode.
+    pub fn register(&self, keyspace: KeyspaceId) -> Result<Register, KeyspaceError> {
+        self.handle(keyspace, Manner::Register).map(Register)
+    }
+
+    /// Creates an empty session.
+    pub fn session(&self) -> Session {
+        Session::default()
+    }
+}

@@ -1,0 +1,88 @@
+//! Follows the status of a [`Node`], and stops it.
+
+use quorate_core::NodeId;
+use tokio::sync::watch;
+
+use super::Node;
+use super::stop::StopReason;
+use crate::engine::Status;
+use crate::types::seed::Doubt;
+use crate::types::state_machine::StateMachine;
+
+impl<S: StateMachine> Node<S> {
+    /// This node's ID.
+    pub fn id(&self) -> NodeId {
+        self.any.id()
+    }
+
+    /// The node's current status, or its last one if it has stopped.
+    pub fn status(&self) -> Status {
+        self.any.status()
+    }
+
+    /// Waits until the status satisfies `until`. Use `tokio::time::timeout` to limit the wait.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future has no effect.
+    ///
+    /// # Errors
+    ///
+    /// The [`StopReason`], if the node stops first.
+    pub async fn wait(&self, until: impl FnMut(&Status) -> bool) -> Result<Status, StopReason> {
+        self.any.wait(until).await
+    }
+
+    /// Subscribes to the status. Rapid changes may be coalesced. The channel closes when the node stops.
+    pub fn watch(&self) -> watch::Receiver<Status> {
+        self.any.watch()
+    }
+
+    /// Stops the node and waits until it has released its storage.
+    ///
+    /// A leader first transfers leadership, which takes at most about `election_timeout_max`. New proposals
+    /// fail with [`NotRunning`](crate::ProposeError::NotRunning). Those that have not reached the state machine when the node
+    /// stops fail with [`Stopped`](crate::ProposeError::Stopped), an unknown outcome. A running storage call or apply is
+    /// awaited for up to 10 s.
+    ///
+    /// For a planned restart, use [`shutdown_when_safe`](crate::handle::Replicated::shutdown_when_safe), which first waits until
+    /// the cluster can spare the node.
+    ///
+    /// # Cancel safety
+    ///
+    /// The node stops even if the future is dropped, once it was polled.
+    pub async fn shutdown(&self) -> StopReason {
+        self.any.shutdown().await
+    }
+
+    /// Waits until the node has stopped and released its storage, and returns the reason.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future has no effect.
+    pub async fn stopped(&self) -> StopReason {
+        self.any.stopped().await
+    }
+
+    /// Why a node with a [`Seed`](crate::Seed) had not formed or joined a cluster at its last search. `None` while it
+    /// is ready.
+    pub fn doubt(&self) -> Option<Doubt> {
+        self.any.doubt()
+    }
+
+    /// The names of the stored fields whose data this process has dropped, or whose backups are still kept; at most 64.
+    /// See [`Event::FieldsDropped`](crate::Event::FieldsDropped).
+    pub fn dropped_fields(&self) -> Vec<String> {
+        self.any.dropped_fields()
+    }
+
+    /// The number of peer messages dropped because the [`Inbox`](crate::Inbox) was full.
+    pub fn messages_dropped(&self) -> u64 {
+        self.any.driver.inbox().messages_dropped()
+    }
+
+    /// The number of pending proposals and reads, across all handles.
+    pub fn waiting(&self) -> usize {
+        self.any.reads.used() + if self.any.is_stopping() { 0 } else { self.any.quota.count() }
+    }
+}
