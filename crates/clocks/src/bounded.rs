@@ -174,6 +174,18 @@ impl<S: TimeSource> BoundedClock<S> {
     }
 
     /// Returns the current uncertainty interval.
+    ///
+    /// ```
+    /// use quorate_clocks::bounded::BoundedConfig;
+    /// use quorate_clocks::source::ManualSource;
+    /// use quorate_clocks::{BoundedClock, Time};
+    ///
+    /// let reading = Time::from_millis(1_000);
+    /// let clock = BoundedClock::new(ManualSource::new(reading), BoundedConfig::default())?;
+    /// let now = clock.now();
+    /// assert!(now.earliest() < reading && reading < now.latest());
+    /// # Ok::<(), quorate_clocks::Error>(())
+    /// ```
     pub fn now(&self) -> Interval {
         self.tell().0
     }

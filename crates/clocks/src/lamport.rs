@@ -97,6 +97,15 @@ impl LamportClock {
 
     /// Issues a timestamp for a local or send event.
     ///
+    /// ```
+    /// use quorate_clocks::{LamportClock, NodeId};
+    ///
+    /// let mut clock = LamportClock::new(NodeId::new(1));
+    /// let first = clock.tick()?;
+    /// assert!(clock.tick()? > first);
+    /// # Ok::<(), quorate_clocks::Error>(())
+    /// ```
+    ///
     /// # Errors
     ///
     /// [`Error::Exhausted`] after 2⁶⁴ - 1 events.
@@ -106,6 +115,18 @@ impl LamportClock {
     }
 
     /// Issues a timestamp for a receive event, greater than `received` and all earlier local ones.
+    ///
+    /// ```
+    /// use quorate_clocks::{LamportClock, NodeId};
+    ///
+    /// let mut sender = LamportClock::new(NodeId::new(1));
+    /// let mut receiver = LamportClock::new(NodeId::new(2));
+    /// sender.tick()?;
+    /// let sent = sender.tick()?;
+    /// receiver.receive(sent)?;
+    /// assert_eq!(receiver.time(), 3);
+    /// # Ok::<(), quorate_clocks::Error>(())
+    /// ```
     ///
     /// # Errors
     ///

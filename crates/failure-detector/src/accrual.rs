@@ -49,6 +49,15 @@ impl PhiAccrual {
     }
 
     /// Records a heartbeat that arrived now.
+    ///
+    /// ```
+    /// use quorate_failure_detector::PhiAccrual;
+    ///
+    /// let mut peer = PhiAccrual::new();
+    /// assert!(!peer.is_monitoring());
+    /// peer.heartbeat(); // Call it for each heartbeat from the peer.
+    /// assert!(peer.is_monitoring());
+    /// ```
     pub fn heartbeat(&mut self) {
         self.heartbeat_at(now());
     }
@@ -57,11 +66,33 @@ impl PhiAccrual {
     ///
     /// As in Akka, this is true before the first heartbeat. To also detect a peer that never sends one, call
     /// [`heartbeat`](Self::heartbeat) once when you start watching it.
+    ///
+    /// ```
+    /// use std::time::{Duration, Instant};
+    /// use quorate_failure_detector::PhiAccrual;
+    ///
+    /// let mut peer = PhiAccrual::new();
+    /// peer.heartbeat();
+    /// println!("available now: {}", peer.is_available());
+    /// // After a minute of silence:
+    /// assert!(!peer.is_available_at(Instant::now() + Duration::from_secs(60)));
+    /// ```
     pub fn is_available(&self) -> bool {
         self.is_available_at(now())
     }
 
     /// The current suspicion level φ: finite, non-negative, and zero before the first heartbeat.
+    ///
+    /// ```
+    /// use std::time::{Duration, Instant};
+    /// use quorate_failure_detector::PhiAccrual;
+    ///
+    /// let mut peer = PhiAccrual::new();
+    /// assert_eq!(peer.phi(), 0.0);
+    /// peer.heartbeat();
+    /// // The level grows with the silence. The default threshold is 8.
+    /// assert!(peer.phi_at(Instant::now() + Duration::from_secs(10)) > 8.0);
+    /// ```
     pub fn phi(&self) -> f64 {
         self.phi_at(now())
     }

@@ -129,6 +129,16 @@ impl PartialEq for Aim {
 
 impl Config {
     /// Targets a long-run rate of `mistakes` false positives per peer per hour.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use quorate_failure_detector::{Config, Monitor, Time};
+    ///
+    /// // One false positive in ten hours, with a heartbeat every 200 ms.
+    /// let config = Config::for_mistakes_per_hour(0.1).every(Duration::from_millis(200));
+    /// let peer = Monitor::new(&config, Time::ZERO)?;
+    /// # Ok::<(), quorate_failure_detector::Error>(())
+    /// ```
     #[doc(alias("false positive"))]
     pub fn for_mistakes_per_hour(mistakes: f64) -> Self {
         Self { aim: Aim::MistakesPerHour(mistakes), ..Self::default() }
@@ -136,6 +146,14 @@ impl Config {
 
     /// Suspects a peer `time` after its last heartbeat. Sets the interval to `time / 5`, so that a false positive takes
     /// several lost heartbeats.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use quorate_failure_detector::Config;
+    ///
+    /// let config = Config::for_detection_within(Duration::from_secs(2));
+    /// assert_eq!(config.interval, Duration::from_millis(400));
+    /// ```
     pub fn for_detection_within(time: Duration) -> Self {
         let interval = (time / 5).clamp(INTERVAL_MIN, INTERVAL_MAX);
         let default = Self::default();

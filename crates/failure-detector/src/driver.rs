@@ -83,6 +83,17 @@ pub struct DetectorStatus {
 impl FailureDetector {
     /// Spawns the detector's task, with no watched peers.
     ///
+    /// ```
+    /// use std::{sync::Arc, time::Duration};
+    /// use quorate_failure_detector::{Config, Error, FailureDetector};
+    /// use quorate_transport::Transport;
+    ///
+    /// async fn start(transport: Arc<dyn Transport>) -> Result<FailureDetector, Error> {
+    ///     let config = Config::for_detection_within(Duration::from_secs(2));
+    ///     FailureDetector::start(transport, config)
+    /// }
+    /// ```
+    ///
     /// # Errors
     ///
     /// [`Error::Config`] for an invalid field, which also logs the values, or [`Error::Transport`] if the heartbeat
@@ -115,6 +126,16 @@ impl FailureDetector {
 
     /// Starts monitoring `node` and sending it heartbeats. Has no effect if it is already watched.
     ///
+    /// ```
+    /// use quorate_failure_detector::{Error, FailureDetector, NodeId};
+    ///
+    /// /// On node 1. Nodes 2 and 3 must watch node 1 too, or they send it no heartbeats.
+    /// fn watch_peers(detector: &FailureDetector) -> Result<(), Error> {
+    ///     detector.watch(NodeId::new(2))?;
+    ///     detector.watch(NodeId::new(3))
+    /// }
+    /// ```
+    ///
     /// # Errors
     ///
     /// [`Error::Oneself`], [`Error::TooManyPeers`] or [`Error::Stopped`].
@@ -123,11 +144,34 @@ impl FailureDetector {
     }
 
     /// Subscribes to future status changes of all peers.
+    ///
+    /// ```
+    /// use quorate_failure_detector::{Event, FailureDetector};
+    ///
+    /// async fn report(detector: &FailureDetector) {
+    ///     let mut events = detector.events();
+    ///     while let Some(event) = events.next().await {
+    ///         match event {
+    ///             Event::Suspected { node, .. } => println!("{node} may be down"),
+    ///             Event::Trusted { node, .. } => println!("{node} is up"),
+    ///             _ => {}
+    ///         }
+    ///     }
+    /// }
+    /// ```
     pub fn events(&self) -> Events {
         Events(self.shared.lock().subscribe())
     }
 
     /// The peer's status, or `None` if it is not watched.
+    ///
+    /// ```
+    /// use quorate_failure_detector::{FailureDetector, NodeId, Status};
+    ///
+    /// fn first_trusted(detector: &FailureDetector, peers: &[NodeId]) -> Option<NodeId> {
+    ///     peers.iter().copied().find(|peer| detector.status(*peer) == Some(Status::Trusted))
+    /// }
+    /// ```
     pub fn status(&self, node: NodeId) -> Option<Status> {
         self.shared.lock().watcher.status(node)
     }

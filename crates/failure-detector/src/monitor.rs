@@ -128,11 +128,35 @@ impl Monitor {
 
     /// Records an on-schedule heartbeat. `boot` must change when the peer restarts, and `seq` must increase by one per
     /// interval.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use quorate_failure_detector::protocol::Heard;
+    /// use quorate_failure_detector::{BootId, Config, Monitor, Time};
+    ///
+    /// let config = Config::for_detection_within(Duration::from_secs(2));
+    /// let mut peer = Monitor::new(&config, Time::ZERO)?;
+    /// let heard = peer.heartbeat(Time::from_millis(400), BootId::new(7), 1);
+    /// assert_eq!(heard, Heard::Counted);
+    /// # Ok::<(), quorate_failure_detector::Error>(())
+    /// ```
     pub fn heartbeat(&mut self, now: Time, boot: BootId, seq: u64) -> Heard {
         self.hear(now, boot, Heartbeat::new(seq))
     }
 
     /// Whether `now` has reached the [`deadline`](Self::deadline).
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use quorate_failure_detector::{BootId, Config, Monitor, Time};
+    ///
+    /// let config = Config::for_detection_within(Duration::from_secs(2));
+    /// let mut peer = Monitor::new(&config, Time::ZERO)?;
+    /// peer.heartbeat(Time::from_millis(400), BootId::new(7), 1);
+    /// assert!(!peer.is_suspected(Time::from_millis(2_000)));
+    /// assert!(peer.is_suspected(Time::from_millis(2_500)));
+    /// # Ok::<(), quorate_failure_detector::Error>(())
+    /// ```
     #[doc(alias("is_available", "is_alive"))]
     pub fn is_suspected(&self, now: Time) -> bool {
         now.max(self.now) >= self.deadline

@@ -132,6 +132,18 @@ impl Bulkhead {
 
     /// Acquires a permit in partition 0, without waiting.
     ///
+    /// ```
+    /// use quorate_resilience::Time;
+    /// use quorate_resilience::bulkhead::{Bulkhead, BulkheadConfig};
+    ///
+    /// let bulkhead = Bulkhead::new(BulkheadConfig { limit: 1, ..BulkheadConfig::default() })?;
+    /// let permit = bulkhead.try_acquire(Time::ZERO)?;
+    /// assert!(bulkhead.try_acquire(Time::ZERO).is_err());
+    /// drop(permit); // The call has ended.
+    /// assert!(bulkhead.try_acquire(Time::ZERO).is_ok());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
     /// # Errors
     ///
     /// [`RejectedBy::BulkheadFull`] if none is available.

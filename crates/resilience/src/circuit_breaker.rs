@@ -193,6 +193,21 @@ impl Breaker {
 
     /// Acquires a permit for one call, without waiting.
     ///
+    /// ```
+    /// use quorate_resilience::circuit_breaker::{Breaker, BreakerConfig};
+    /// use quorate_resilience::clock::{Clock, SystemClock};
+    ///
+    /// # fn fetch_status() -> u16 { 200 }
+    /// let breaker = Breaker::new(BreakerConfig::default())?;
+    /// let permit = breaker.acquire(SystemClock.now())?;
+    /// match fetch_status() {
+    ///     500.. => permit.failure(SystemClock.now()),
+    ///     400..500 => permit.ignore(), // The caller's mistake says nothing about the server.
+    ///     _ => permit.success(SystemClock.now()),
+    /// }
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
     /// # Errors
     ///
     /// [`Rejected`] if the breaker is open, forced open, or half-open with no free probe slot. While it is open,

@@ -171,6 +171,18 @@ impl Bounded {
 
     /// Picks a node for a request and counts it until the guard is dropped.
     ///
+    /// ```
+    /// use quorate_ring::{Bounded, Ring};
+    ///
+    /// let bounded = Bounded::new(Ring::new([1, 2, 3])?, 250)?;
+    /// let request = bounded.hold(b"user:42")?;
+    /// let node = request.node(); // Send the request to this node.
+    /// assert_eq!(bounded.load(node), 1);
+    /// drop(request); // The response has arrived.
+    /// assert_eq!(bounded.load(node), 0);
+    /// # Ok::<(), quorate_ring::Error>(())
+    /// ```
+    ///
     /// # Errors
     ///
     /// [`Error::NoNode`] if no node has a positive weight.

@@ -42,6 +42,14 @@ pub struct HashRing<N> {
 impl<N: Display> HashRing<N> {
     /// Creates a ring in which each node has weight 1. The order of `nodes` does not matter.
     ///
+    /// ```
+    /// use quorate_ring::HashRing;
+    ///
+    /// let ring = HashRing::new(["cache-a", "cache-b", "cache-c"])?;
+    /// assert_eq!(ring.len(), 3);
+    /// # Ok::<(), quorate_ring::Error>(())
+    /// ```
+    ///
     /// # Errors
     ///
     /// The errors of [`with_config`](Self::with_config).
@@ -51,6 +59,18 @@ impl<N: Display> HashRing<N> {
 
     /// Adds a node with weight 1. A member with the same name is replaced.
     ///
+    /// ```
+    /// use quorate_ring::HashRing;
+    ///
+    /// let mut ring = HashRing::new(["cache-a", "cache-b"])?;
+    /// let before = ring.get("user:42").copied();
+    /// ring.add("cache-c")?;
+    /// // A key stays where it was, or moves to the new node.
+    /// let after = ring.get("user:42").copied();
+    /// assert!(after == before || after == Some("cache-c"));
+    /// # Ok::<(), quorate_ring::Error>(())
+    /// ```
+    ///
     /// # Errors
     ///
     /// The errors of [`add_weighted`](Self::add_weighted).
@@ -59,6 +79,16 @@ impl<N: Display> HashRing<N> {
     }
 
     /// Adds a node, or replaces and reweights the member with the same name. A weight of 0 drains it.
+    ///
+    /// ```
+    /// use quorate_ring::HashRing;
+    ///
+    /// let mut ring = HashRing::new(["small"])?;
+    /// ring.add_weighted("large", 3)?; // It gets about three quarters of the keys.
+    /// ring.add_weighted("small", 0)?; // It stays a member, and gets no keys.
+    /// assert_eq!(ring.get("user:42"), Some(&"large"));
+    /// # Ok::<(), quorate_ring::Error>(())
+    /// ```
     ///
     /// # Errors
     ///
@@ -78,6 +108,15 @@ impl<N: Display> HashRing<N> {
     }
 
     /// Removes and returns the member with this name. Pass the node or its name.
+    ///
+    /// ```
+    /// use quorate_ring::HashRing;
+    ///
+    /// let mut ring = HashRing::new(["cache-a", "cache-b"])?;
+    /// assert_eq!(ring.remove("cache-a"), Some("cache-a"));
+    /// assert_eq!(ring.get("user:42"), Some(&"cache-b"));
+    /// # Ok::<(), quorate_ring::Error>(())
+    /// ```
     pub fn remove(&mut self, name: impl Display) -> Option<N> {
         let at = self.position(self.id(name)?).ok()?;
         let (id, node) = self.members.remove(at);
@@ -112,6 +151,16 @@ impl<N: Display> HashRing<N> {
 
 impl<N> HashRing<N> {
     /// Returns the key's node, or `None` if no node has a positive weight. For an integer key, pass `to_be_bytes()`.
+    ///
+    /// ```
+    /// use quorate_ring::HashRing;
+    ///
+    /// let ring = HashRing::new(["cache-a", "cache-b"])?;
+    /// let node = ring.get("user:42").expect("the ring has nodes");
+    /// println!("user:42 is on {node}");
+    /// assert!(ring.get(42_u64.to_be_bytes()).is_some());
+    /// # Ok::<(), quorate_ring::Error>(())
+    /// ```
     #[inline]
     pub fn get(&self, key: impl AsRef<[u8]>) -> Option<&N> {
         self.ring.slot_of(KeyHash::of(key.as_ref())).map(|slot| self.in_slot(slot))
@@ -119,6 +168,19 @@ impl<N> HashRing<N> {
 
     /// Iterates over the key's preference list: distinct nodes in ring order, primary first. Use `take(n)` for `n`
     /// replicas, or `find` to skip nodes that are down.
+    ///
+    /// ```
+    /// use quorate_ring::HashRing;
+    ///
+    /// let ring = HashRing::new(["cache-a", "cache-b", "cache-c"])?;
+    /// let replicas: Vec<_> = ring.replicas("user:42").take(2).collect();
+    /// assert_eq!(ring.get("user:42"), Some(replicas[0]));
+    ///
+    /// // While the primary is down, the next replica takes the key.
+    /// let down = replicas[0];
+    /// assert_eq!(ring.replicas("user:42").find(|node| *node != down), Some(replicas[1]));
+    /// # Ok::<(), quorate_ring::Error>(())
+    /// ```
     #[doc(alias("get_with_replicas"))]
     pub fn replicas<K: AsRef<[u8]>>(&self, key: K) -> impl Iterator<Item = &N> + use<'_, N, K> {
         self.ring.walk(KeyHash::of(key.as_ref())).slots().map(|slot| self.in_slot(slot))

@@ -123,6 +123,14 @@ pub(crate) struct Member {
 impl Ring {
     /// Creates a ring at epoch 0 with the default configuration. The order of `nodes` does not matter.
     ///
+    /// ```
+    /// use quorate_ring::Ring;
+    ///
+    /// let ring = Ring::new([1, 2, 3])?;
+    /// assert_eq!(ring, Ring::new([3, 1, 2])?);
+    /// # Ok::<(), quorate_ring::Error>(())
+    /// ```
+    ///
     /// # Errors
     ///
     /// [`Error::DuplicateNode`], [`Error::TooManyNodes`] above [`NODES_MAX`](crate::NODES_MAX), or
@@ -132,12 +140,31 @@ impl Ring {
     }
 
     /// Returns the key's node, or `None` if no node has a positive weight.
+    ///
+    /// ```
+    /// use quorate_ring::Ring;
+    ///
+    /// let ring = Ring::new([1, 2, 3])?;
+    /// let node = ring.owner(b"user:42").expect("the ring has nodes");
+    /// println!("user:42 is on node {node}");
+    /// # Ok::<(), quorate_ring::Error>(())
+    /// ```
     #[inline]
     pub fn owner(&self, key: &[u8]) -> Option<NodeId> {
         self.owner_of(KeyHash::of(key))
     }
 
     /// Returns the key's preference list: up to `count` distinct nodes in ring order, primary first.
+    ///
+    /// ```
+    /// use quorate_ring::Ring;
+    ///
+    /// let ring = Ring::new([1, 2, 3, 4, 5])?;
+    /// let replicas = ring.owners(b"user:42", 3);
+    /// assert_eq!(replicas.len(), 3);
+    /// assert_eq!(ring.owner(b"user:42"), Some(replicas[0]));
+    /// # Ok::<(), quorate_ring::Error>(())
+    /// ```
     #[doc(alias("preference list"))]
     pub fn owners(&self, key: &[u8], count: usize) -> Vec<NodeId> {
         Placement::owners(self, key, count)

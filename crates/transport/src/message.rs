@@ -161,6 +161,16 @@ pub struct Message {
 
 impl Message {
     /// Creates a message on channel 0 and the normal lane, without a deadline.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use quorate_transport::{Lane, Message, ProtocolId};
+    ///
+    /// let heartbeat = Message::new(ProtocolId::USER, "alive").on_lane(Lane::Control);
+    /// assert_eq!(heartbeat.deadline, None);
+    /// let request = Message::new(ProtocolId::USER, "get x").within(Duration::from_secs(1));
+    /// assert_eq!(request.lane, Lane::Normal);
+    /// ```
     pub fn new(protocol: ProtocolId, body: impl Into<Body>) -> Self {
         Self { protocol, channel: 0, lane: Lane::Normal, deadline: None, body: body.into() }
     }

@@ -49,11 +49,31 @@ pub struct Rpc<Request, Response> {
 
 impl<Request, Response> Rpc<Request, Response> {
     /// Declares a protocol whose calls use the normal lane and time out after 10 s.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use quorate_transport::{ProtocolId, Rpc};
+    ///
+    /// // The client and the server share this declaration.
+    /// const ADD: Rpc<(u32, u32), u64> =
+    ///     Rpc::new(ProtocolId::USER).within(Duration::from_secs(1));
+    /// ```
     pub const fn new(protocol: ProtocolId) -> Self {
         Self { protocol, lane: Lane::Normal, timeout: Duration::from_secs(10), types: PhantomData }
     }
 
     /// Sends a request and waits for the response.
+    ///
+    /// ```
+    /// use quorate_transport::error::RpcError;
+    /// use quorate_transport::{NodeId, ProtocolId, Rpc, Transport};
+    ///
+    /// const GREET: Rpc<String, String> = Rpc::new(ProtocolId::USER);
+    ///
+    /// async fn greet(transport: &dyn Transport) -> Result<String, RpcError> {
+    ///     GREET.call(transport, NodeId::new(2), &"Ada".to_owned()).await
+    /// }
+    /// ```
     ///
     /// # Cancel safety
     ///
@@ -81,6 +101,18 @@ impl<Request, Response> Rpc<Request, Response> {
     ///
     /// A request that does not decode gets [`StatusCode::Rejected`] without reaching the handler. To share state,
     /// clone it into each future: `move |_, request| { let state = state.clone(); async move { .. } }`.
+    ///
+    /// ```
+    /// use quorate_transport::error::RegisterError;
+    /// use quorate_transport::{ProtocolId, Registration, Rpc, Transport};
+    ///
+    /// const GREET: Rpc<String, String> = Rpc::new(ProtocolId::USER);
+    ///
+    /// /// Keep the registration: dropping it removes the handler.
+    /// fn serve(transport: &dyn Transport) -> Result<Registration, RegisterError> {
+    ///     GREET.serve(transport, async |_from, name| Ok(format!("hello, {name}")))
+    /// }
+    /// ```
     ///
     /// # Errors
     ///

@@ -196,6 +196,21 @@ pub trait Transport: Send + Sync + 'static {
     ) -> Result<Registration, RegisterError>;
 
     /// Subscribes to peer connectivity. The default implementation yields no events.
+    ///
+    /// ```
+    /// use quorate_transport::{PeerEvent, Transport};
+    ///
+    /// async fn report(transport: &dyn Transport) {
+    ///     let mut events = transport.events();
+    ///     while let Some(event) = events.next().await {
+    ///         match event {
+    ///             PeerEvent::Up { peer } => println!("{} is up", peer.node),
+    ///             PeerEvent::Down { peer, why } => println!("{} is down: {why}", peer.node),
+    ///             other => println!("{other:?}"),
+    ///         }
+    ///     }
+    /// }
+    /// ```
     fn events(&self) -> PeerEvents {
         self.wrapped().map_or_else(PeerEvents::none, Transport::events)
     }
@@ -225,6 +240,15 @@ pub trait Transport: Send + Sync + 'static {
     }
 
     /// Adds a peer or updates its address, without blocking. The local node is ignored.
+    ///
+    /// ```
+    /// use quorate_transport::{NodeId, Transport, error::AddressError};
+    ///
+    /// fn add_peers(transport: &dyn Transport) -> Result<(), AddressError> {
+    ///     transport.set_peer_address(NodeId::new(2), "db2:7000")?;
+    ///     transport.set_peer_address(NodeId::new(3), "db3:7000")
+    /// }
+    /// ```
     ///
     /// # Errors
     ///

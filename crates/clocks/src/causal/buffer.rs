@@ -145,6 +145,17 @@ impl<T> CausalBuffer<T> {
     /// Creates a message for the caller to send to the other members. It depends on all polled messages and on this
     /// node's earlier broadcasts.
     ///
+    /// ```
+    /// use quorate_clocks::delivery::CausalConfig;
+    /// use quorate_clocks::{CausalBuffer, StoreId};
+    ///
+    /// let mut buffer = CausalBuffer::new(StoreId::new(1), CausalConfig::default())?;
+    /// let message = buffer.broadcast("hello")?; // Send it to each other member.
+    /// assert_eq!(message.payload, "hello");
+    /// assert!(buffer.poll().is_none()); // The sender's own message counts as delivered.
+    /// # Ok::<(), quorate_clocks::Error>(())
+    /// ```
+    ///
     /// # Errors
     ///
     /// Returns the payload with [`Error::Retired`], [`Error::Exhausted`] or [`Error::TooManyActors`].
@@ -156,6 +167,22 @@ impl<T> CausalBuffer<T> {
     }
 
     /// Buffers a message from a peer. Call [`poll`](Self::poll) afterwards.
+    ///
+    /// ```
+    /// use quorate_clocks::delivery::CausalConfig;
+    /// use quorate_clocks::{CausalBuffer, StoreId};
+    ///
+    /// let mut sender = CausalBuffer::new(StoreId::new(1), CausalConfig::default())?;
+    /// let mut receiver = CausalBuffer::new(StoreId::new(2), CausalConfig::default())?;
+    /// let first = sender.broadcast("first")?;
+    /// let second = sender.broadcast("second")?;
+    ///
+    /// receiver.receive(second)?;
+    /// assert!(receiver.poll().is_none()); // It waits for the first message.
+    /// receiver.receive(first)?;
+    /// assert_eq!(receiver.poll().map(|message| message.payload), Some("first"));
+    /// # Ok::<(), quorate_clocks::Error>(())
+    /// ```
     ///
     /// # Errors
     ///
@@ -200,6 +227,16 @@ impl<T> CausalBuffer<T> {
     }
 
     /// Delivers the next message in causal order, or returns `None` if none is ready.
+    ///
+    /// ```
+    /// use quorate_clocks::CausalBuffer;
+    ///
+    /// fn print_ready(buffer: &mut CausalBuffer<String>) {
+    ///     while let Some(message) = buffer.poll() {
+    ///         println!("{}", message.payload);
+    ///     }
+    /// }
+    /// ```
     pub fn poll(&mut self) -> Option<CausalMessage<T>> {
         let message = self.ready.pop_front()?;
         let (actor, counter) = (message.dot.actor(), message.dot.counter());

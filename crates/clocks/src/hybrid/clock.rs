@@ -79,11 +79,31 @@ impl<S: TimeSource> HybridClock<S> {
     ///
     /// Timestamps can repeat after a restart if the wall clock stepped back. Use [`durable`](Self::durable) to prevent
     /// that.
+    ///
+    /// ```
+    /// use quorate_clocks::{HybridClock, HybridConfig, WallSource};
+    ///
+    /// let clock = HybridClock::new(WallSource::new(), HybridConfig::default());
+    /// println!("{:#}", clock.now()?);
+    /// # Ok::<(), quorate_clocks::Error>(())
+    /// ```
     pub fn new(source: S, config: HybridConfig) -> Self {
         Self::starting(source, config, 0, u64::MAX - 1)
     }
 
     /// Issues a timestamp for a local or send event, greater than all earlier ones.
+    ///
+    /// ```
+    /// use quorate_clocks::source::ManualSource;
+    /// use quorate_clocks::{HybridClock, HybridConfig, Time};
+    ///
+    /// let wall = ManualSource::new(Time::from_millis(1_000));
+    /// let clock = HybridClock::new(&wall, HybridConfig::default());
+    /// let first = clock.now()?;
+    /// wall.set(Time::from_millis(900)); // The wall clock steps back.
+    /// assert!(clock.now()? > first);
+    /// # Ok::<(), quorate_clocks::Error>(())
+    /// ```
     ///
     /// # Errors
     ///

@@ -66,6 +66,17 @@ impl IntervalTreeClock {
     /// Splits this clock's identity and returns a new clock with the same history. Forking an anonymous clock gives
     /// another anonymous clock.
     ///
+    /// ```
+    /// use quorate_clocks::{Causality, IntervalTreeClock};
+    ///
+    /// let mut parent = IntervalTreeClock::seed();
+    /// let mut child = parent.fork()?; // The new process needs no ID.
+    /// parent.event()?;
+    /// child.event()?;
+    /// assert_eq!(parent.compare(&child), Causality::Concurrent);
+    /// # Ok::<(), quorate_clocks::Error>(())
+    /// ```
+    ///
     /// # Errors
     ///
     /// [`Error::TreeTooDeep`] at 256 levels, or [`Error::TreeTooLarge`] if either clock would have no room for an

@@ -20,12 +20,32 @@ impl Cluster {
     /// The leader, as far as this node knows. It is `None` during an election, and without a running Raft service.
     ///
     /// The answer can be out of date at once. For work that must run on one node, use a [job](super::manual::embedding#run-work-on-one-node).
+    ///
+    /// ```
+    /// use quorate::Cluster;
+    ///
+    /// /// For a status page.
+    /// fn is_leader(cluster: &Cluster) -> bool {
+    ///     cluster.leader() == Some(cluster.node_id())
+    /// }
+    /// ```
     pub fn leader(&self) -> Option<NodeId> {
         self.handles.first_group()?.leader()
     }
 
     /// The members with their addresses and roles, as far as this node knows. It needs no leader. The list is empty until this node has
     /// joined.
+    ///
+    /// ```
+    /// use quorate::cluster::{Cluster, Error};
+    ///
+    /// async fn print_members(cluster: &Cluster) -> Result<(), Error> {
+    ///     for member in cluster.members().await?.nodes {
+    ///         println!("{} at {}: {:?}", member.id, member.address, member.role);
+    ///     }
+    ///     Ok(())
+    /// }
+    /// ```
     ///
     /// # Errors
     ///

@@ -53,6 +53,15 @@ pub(super) struct Resources {
 impl Cluster {
     /// Opens the directory, and listens for peers and clients with TLS. Start the services next.
     ///
+    /// ```
+    /// use quorate::cluster::{Cluster, Config, Error};
+    ///
+    /// async fn start() -> Result<Cluster, Error> {
+    ///     // `QUORATE_CLUSTER_NAME`, `QUORATE_SEED_ADDRESS` and the other settings.
+    ///     Cluster::start(Config::from_env()?).await
+    /// }
+    /// ```
+    ///
     /// # Cancel safety
     ///
     /// Dropping the future stops what it started.
@@ -77,6 +86,17 @@ impl Cluster {
     /// Waits until the node is healthy, which may take until the other nodes have started. It is cancel safe.
     ///
     /// The node logs what it waits for, through `tracing`. Await this inside [`run_until`](Self::run_until), and a signal ends the wait.
+    ///
+    /// ```
+    /// use quorate::cluster::{Cluster, Error};
+    ///
+    /// /// Call it after the services have been started.
+    /// async fn announce(cluster: &Cluster) -> Result<(), Error> {
+    ///     cluster.ready().await?;
+    ///     println!("node {} is ready", cluster.node_id());
+    ///     Ok(())
+    /// }
+    /// ```
     ///
     /// # Errors
     ///

@@ -19,6 +19,16 @@ use super::{Cluster, Error};
 impl Cluster {
     /// Starts a key-value store with its data on disk. Its first calls wait for the other nodes, within their timeout.
     ///
+    /// ```
+    /// use quorate::Cluster;
+    ///
+    /// async fn set_mode(cluster: &Cluster) -> Result<(), Box<dyn std::error::Error>> {
+    ///     let kv = cluster.kv("kv").await?; // Once in each process. Keep the handle.
+    ///     kv.put("config/mode", "fast").await?;
+    ///     Ok(())
+    /// }
+    /// ```
+    ///
     /// # Errors
     ///
     /// [`Error::Config`] for a name that is invalid or in use. [`Error::Start`] if its files cannot be used.
@@ -41,6 +51,40 @@ impl Cluster {
     }
 
     /// Starts a Raft node with your state machine, which must have an [exact](Schema::exact) or strict schema, and serves its clients.
+    ///
+    /// ```
+    /// use quorate::Cluster;
+    /// use quorate::raft::client::Queryable;
+    /// use quorate::raft::state_machine::{ApplyContext, Schema, SerdeStateMachine};
+    ///
+    /// #[derive(Default, serde::Serialize, serde::Deserialize)]
+    /// struct Counter {
+    ///     total: u64,
+    /// }
+    ///
+    /// impl SerdeStateMachine for Counter {
+    ///     type Command = u32;
+    ///     type Response = u64;
+    ///     const SCHEMA: Schema = Schema::exact();
+    ///     fn apply(&mut self, amount: u32, _: &ApplyContext) -> u64 {
+    ///         self.total = self.total.saturating_add(amount.into());
+    ///         self.total
+    ///     }
+    /// }
+    ///
+    /// impl Queryable for Counter {
+    ///     type Query = ();
+    ///     type Answer = u64;
+    ///     fn query(&self, (): ()) -> u64 {
+    ///         self.total
+    ///     }
+    /// }
+    ///
+    /// async fn add_five(cluster: &Cluster) -> Result<u64, Box<dyn std::error::Error>> {
+    ///     let counter = cluster.raft("counter", Counter::default()).await?;
+    ///     Ok(counter.propose(5_u32).await?)
+    /// }
+    /// ```
     ///
     /// # Errors
     ///

@@ -13,6 +13,15 @@ impl Cluster {
     ///
     /// `quorate-admin` can still administer it. Both methods store the same data, so a later version of the program can use the other.
     ///
+    /// ```
+    /// use quorate::cluster::{Cluster, Error};
+    /// use quorate::raft::{Node, StateMachine};
+    ///
+    /// async fn start<S: StateMachine + Default>(cluster: &Cluster) -> Result<Node<S>, Error> {
+    ///     cluster.state_machine("orders", S::default()).await
+    /// }
+    /// ```
+    ///
     /// # Errors
     ///
     /// As for [`raft`](Self::raft).

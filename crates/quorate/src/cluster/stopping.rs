@@ -22,6 +22,17 @@ impl Cluster {
     /// After SIGTERM it [stops](Self::stop) the node when that is safe. SIGINT, or a second signal, ends that wait. A signal that came
     /// after a call of [`stopping`](Self::stopping) counts too.
     ///
+    /// ```
+    /// use quorate::cluster::{Cluster, Error};
+    ///
+    /// /// The end of `main`, after the services have been started.
+    /// async fn serve(cluster: Cluster) -> Result<(), Error> {
+    ///     cluster.run().await?;
+    ///     println!("the node has stopped");
+    ///     Ok(())
+    /// }
+    /// ```
+    ///
     /// # Cancel safety
     ///
     /// A shutdown that has begun continues. The two signals still make the node unready, and do not end the process.
@@ -90,6 +101,16 @@ impl Cluster {
     /// The node becomes unready, and hands its jobs over. It keeps replicating until the other nodes can do without it, or until all
     /// members that it reaches are stopping too, but at most for [`stop_timeout`](super::Config::stop_timeout). A cluster of one or two
     /// voters without a spare does not wait. The node then hands its leaderships over. To stop without that wait, use [`Handle::shutdown`].
+    ///
+    /// ```
+    /// use quorate::cluster::{Cluster, Error};
+    ///
+    /// /// `drained` completes when the program's own shutdown has ended its requests.
+    /// async fn stop(cluster: Cluster, drained: impl Future<Output = ()>) -> Result<(), Error> {
+    ///     drained.await;
+    ///     cluster.stop().await
+    /// }
+    /// ```
     ///
     /// # Cancel safety
     ///

@@ -85,6 +85,18 @@ pub struct Causal(pub(super) Handle);
 impl Causal {
     /// Returns the key's values and the context for replacing them.
     ///
+    /// ```
+    /// use quorate_quorum::{error::StoreError, keyspace::Causal};
+    ///
+    /// async fn print_cart(carts: &Causal) -> Result<(), StoreError> {
+    ///     // Concurrent writes leave one value each.
+    ///     for value in carts.get("alice").await?.values {
+    ///         println!("{value:?}");
+    ///     }
+    ///     Ok(())
+    /// }
+    /// ```
+    ///
     /// # Errors
     ///
     /// See [`StoreError`]. A failed read is safe to retry.
@@ -101,6 +113,17 @@ impl Causal {
     /// Returns a context for writing again without a read. That context does not cover siblings that `context` missed.
     /// If the same replica versioned such a sibling, it does not cover this write either; read the key to replace them
     /// all.
+    ///
+    /// ```
+    /// use quorate_quorum::{error::StoreError, keyspace::Causal};
+    ///
+    /// async fn empty_cart(carts: &Causal) -> Result<(), StoreError> {
+    ///     let cart = carts.get("alice").await?;
+    ///     // It replaces the values that were read. A concurrent write stays as a sibling.
+    ///     carts.put("alice", "[]", &cart.context).await?;
+    ///     Ok(())
+    /// }
+    /// ```
     ///
     /// # Errors
     ///
@@ -204,6 +227,15 @@ pub struct LastWriter(pub(super) Handle);
 impl LastWriter {
     /// Returns the key's value, if any.
     ///
+    /// ```
+    /// use quorate_quorum::{error::StoreError, keyspace::LastWriter};
+    ///
+    /// async fn is_admin(profiles: &LastWriter) -> Result<bool, StoreError> {
+    ///     let role = profiles.get("alice").await?;
+    ///     Ok(role.is_some_and(|role| role == "admin"))
+    /// }
+    /// ```
+    ///
     /// # Errors
     ///
     /// See [`StoreError`]. A failed read is safe to retry.
@@ -215,6 +247,14 @@ impl LastWriter {
 
     /// Writes a value.
     ///
+    /// ```
+    /// use quorate_quorum::{error::StoreError, keyspace::LastWriter};
+    ///
+    /// async fn promote(profiles: &LastWriter) -> Result<(), StoreError> {
+    ///     profiles.put("alice", "admin").await
+    /// }
+    /// ```
+    ///
     /// # Errors
     ///
     /// If [`StoreError::outcome`] is `Unknown`, the write may have taken effect or may do so later.
@@ -223,6 +263,14 @@ impl LastWriter {
     }
 
     /// Deletes the value.
+    ///
+    /// ```
+    /// use quorate_quorum::{error::StoreError, keyspace::LastWriter};
+    ///
+    /// async fn remove(profiles: &LastWriter) -> Result<(), StoreError> {
+    ///     profiles.delete("alice").await
+    /// }
+    /// ```
     ///
     /// # Errors
     ///
@@ -279,6 +327,14 @@ pub struct Register(pub(super) Handle);
 impl Register {
     /// Returns the register's value, if any.
     ///
+    /// ```
+    /// use quorate_quorum::{error::StoreError, keyspace::Register};
+    ///
+    /// async fn is_checkout_on(flags: &Register) -> Result<bool, StoreError> {
+    ///     Ok(flags.read("checkout").await?.is_some_and(|flag| flag == "on"))
+    /// }
+    /// ```
+    ///
     /// # Errors
     ///
     /// See [`StoreError`]. A failed read is safe to retry.
@@ -288,6 +344,15 @@ impl Register {
     }
 
     /// Writes a value.
+    ///
+    /// ```
+    /// use quorate_quorum::{error::StoreError, keyspace::Register};
+    ///
+    /// /// After this returns `Ok`, no read on any node sees an earlier value.
+    /// async fn stop_checkout(flags: &Register) -> Result<(), StoreError> {
+    ///     flags.write("checkout", "off").await
+    /// }
+    /// ```
     ///
     /// # Errors
     ///

@@ -15,6 +15,16 @@ impl Store {
     /// Waits until the node's [`health`](crate::Handle::health) check passes. There is no timeout: a new node waits for its
     /// state transfer, and for members that are down.
     ///
+    /// ```
+    /// use std::{error::Error, time::Duration};
+    /// use quorate_quorum::Store;
+    ///
+    /// async fn wait_for_a_minute(store: &Store) -> Result<(), Box<dyn Error>> {
+    ///     tokio::time::timeout(Duration::from_secs(60), store.ready()).await??;
+    ///     Ok(())
+    /// }
+    /// ```
+    ///
     /// # Cancel safety
     ///
     /// Dropping the future has no effect.

@@ -8,6 +8,19 @@ use crate::keyspace::Manner;
 impl Store {
     /// Returns a handle to a last-writer-wins keyspace.
     ///
+    /// ```
+    /// use std::error::Error;
+    /// use quorate_quorum::{KeyspaceId, Level, Store};
+    ///
+    /// /// The config of each node has `.keyspace(PROFILES, Keyspace::LAST_WRITER)`.
+    /// const PROFILES: KeyspaceId = KeyspaceId::new(2);
+    ///
+    /// async fn promote(store: &Store) -> Result<(), Box<dyn Error>> {
+    ///     let profiles = store.last_writer(PROFILES)?.writing_at(Level::ALL);
+    ///     Ok(profiles.put("alice", "admin").await?)
+    /// }
+    /// ```
+    ///
     /// # Errors
     ///
     /// Fails if the keyspace is not in [`Config::keyspaces`](crate::Config::keyspaces) or has another mode.

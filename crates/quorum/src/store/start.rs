@@ -61,6 +61,22 @@ impl Store {
     }
 
     /// Returns a builder for setting a failure detector, hint log, observer, clock or protocol ID.
+    ///
+    /// ```
+    /// use std::{error::Error, sync::Arc};
+    /// use quorate_quorum::storage::Storage;
+    /// use quorate_quorum::{Config, Keyspace, KeyspaceId, Seed, Store};
+    /// use quorate_transport::Transport;
+    ///
+    /// async fn start(
+    ///     transport: Arc<dyn Transport>,
+    ///     storage: impl Storage,
+    /// ) -> Result<Store, Box<dyn Error>> {
+    ///     let config = Config::for_node(1).keyspace(KeyspaceId::new(1), Keyspace::LAST_WRITER);
+    ///     let seed = Seed::new("users.example.org:7000", 3);
+    ///     Ok(Store::builder(transport, storage, config).seed(seed).start().await?)
+    /// }
+    /// ```
     pub fn builder(transport: Arc<dyn Transport>, storage: impl Storage, config: Config) -> Builder {
         Builder {
             transport,

@@ -46,6 +46,18 @@ impl<S: StateMachine> Node<S> {
 
     /// Fetches the committed member list from the leader, with each member's role and lag.
     ///
+    /// ```
+    /// use quorate_raft::error::AdminError;
+    /// use quorate_raft::{Node, StateMachine};
+    ///
+    /// async fn print_members(node: &Node<impl StateMachine>) -> Result<(), AdminError> {
+    ///     for member in node.members().await?.nodes {
+    ///         println!("{} at {}: {:?}", member.id, member.address, member.role);
+    ///     }
+    ///     Ok(())
+    /// }
+    /// ```
+    ///
     /// # Cancel safety
     ///
     /// The call has no effect.

@@ -22,6 +22,17 @@ impl<S: StateMachine> Node<S> {
     /// appears only once it is complete and durable, as with [`Backup::save`]. Restore it with
     /// [`Backup::restore_file`].
     ///
+    /// ```
+    /// use quorate_raft::recovery::BackupError;
+    /// use quorate_raft::{Node, StateMachine};
+    ///
+    /// async fn back_up(node: &Node<impl StateMachine>) -> Result<(), BackupError> {
+    ///     let last = node.backup_to("monday.backup").await?;
+    ///     println!("saved up to entry {}", last.index);
+    ///     Ok(())
+    /// }
+    /// ```
+    ///
     /// # Cancel safety
     ///
     /// Dropping the future ends the backup. It leaves a complete file or none.

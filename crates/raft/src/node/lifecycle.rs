@@ -16,11 +16,30 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// The node's current status, or its last one if it has stopped.
+    ///
+    /// ```
+    /// use quorate_raft::{Node, StateMachine};
+    ///
+    /// fn is_leader(node: &Node<impl StateMachine>) -> bool {
+    ///     node.status().leader == Some(node.id())
+    /// }
+    /// ```
     pub fn status(&self) -> Status {
         self.any.status()
     }
 
     /// Waits until the status satisfies `until`. Use `tokio::time::timeout` to limit the wait.
+    ///
+    /// ```
+    /// use quorate_raft::status::StopReason;
+    /// use quorate_raft::{Node, StateMachine};
+    ///
+    /// async fn wait_for_leader(node: &Node<impl StateMachine>) -> Result<(), StopReason> {
+    ///     let status = node.wait(|status| status.leader.is_some()).await?;
+    ///     println!("{:?} leads term {}", status.leader, status.term);
+    ///     Ok(())
+    /// }
+    /// ```
     ///
     /// # Cancel safety
     ///
@@ -47,6 +66,15 @@ impl<S: StateMachine> Node<S> {
     ///
     /// For a planned restart, use [`shutdown_when_safe`](crate::handle::Replicated::shutdown_when_safe), which first waits until
     /// the cluster can spare the node.
+    ///
+    /// ```
+    /// use quorate_raft::{Node, StateMachine};
+    ///
+    /// async fn stop(node: Node<impl StateMachine>) {
+    ///     let reason = node.shutdown().await;
+    ///     println!("stopped: {reason}");
+    /// }
+    /// ```
     ///
     /// # Cancel safety
     ///

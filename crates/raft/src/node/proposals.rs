@@ -19,7 +19,19 @@ impl<S: StateMachine> Node<S> {
     /// Replicates a command, and returns its response once it is committed and applied on this node.
     ///
     /// Concurrent proposals are batched, and may be applied in any order. A proposal made after another has
-    /// succeeded is applied after it. See the [example](Node).
+    /// succeeded is applied after it. The examples on this page use the `Counter` at its [top](Node).
+    ///
+    /// ```
+    #[doc = include_str!("doctest_counter.txt")]
+    /// use quorate_raft::{Node, ProposeError};
+    ///
+    /// async fn add_five(node: &Node<Counter>) -> Result<(), ProposeError> {
+    ///     let total = node.propose(5_u32).await?;
+    ///     println!("the total is {total}");
+    ///     Ok(())
+    /// }
+    /// # }
+    /// ```
     ///
     /// # Cancel safety
     ///
@@ -40,6 +52,21 @@ impl<S: StateMachine> Node<S> {
     /// It costs less than as many concurrent calls of [`propose`](Self::propose), and gives the same guarantees. The
     /// batch is not atomic: each command succeeds or fails on its own. To apply several changes together or in a
     /// fixed order, put them in one command.
+    ///
+    /// ```
+    #[doc = include_str!("doctest_counter.txt")]
+    /// use quorate_raft::Node;
+    ///
+    /// async fn add_all(node: &Node<Counter>) {
+    ///     for result in node.propose_batch([1_u32, 2, 3]).await {
+    ///         match result {
+    ///             Ok(total) => println!("the total was {total}"),
+    ///             Err(error) => println!("{:?}: {error}", error.outcome()),
+    ///         }
+    ///     }
+    /// }
+    /// # }
+    /// ```
     ///
     /// # Cancel safety
     ///

@@ -18,8 +18,17 @@ impl<S: StateMachine> Node<S> {
     /// Runs a linearizable read: the closure sees each command acknowledged on any node before this call.
     ///
     /// It costs one round of heartbeats, shared with concurrent reads, and no disk write. The closure runs on
-    /// the state machine's task, so keep it short. A panic in it resumes in the caller. See the
-    /// [example](Node).
+    /// the state machine's task, so keep it short. A panic in it resumes in the caller.
+    ///
+    /// ```
+    #[doc = include_str!("doctest_counter.txt")]
+    /// use quorate_raft::{Node, ReadError};
+    ///
+    /// async fn total(node: &Node<Counter>) -> Result<u64, ReadError> {
+    ///     node.read(|counter| counter.total).await
+    /// }
+    /// # }
+    /// ```
     ///
     /// # Cancel safety
     ///
@@ -108,6 +117,17 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Reads this node's state, which may be arbitrarily stale. It sends no message and needs no leader.
+    ///
+    /// ```
+    #[doc = include_str!("doctest_counter.txt")]
+    /// use quorate_raft::{Node, ReadError};
+    ///
+    /// /// For a dashboard, which should also work without a majority.
+    /// async fn recent_total(node: &Node<Counter>) -> Result<u64, ReadError> {
+    ///     node.local(|counter| counter.total).await
+    /// }
+    /// # }
+    /// ```
     ///
     /// # Cancel safety
     ///

@@ -19,6 +19,17 @@ use crate::types::state_machine::StateMachine;
 impl<S: StateMachine> Node<S> {
     /// Opens a [`Session`], whose commands are retried and applied exactly once.
     ///
+    /// ```
+    #[doc = include_str!("doctest_counter.txt")]
+    /// use quorate_raft::{Node, ProposeError};
+    ///
+    /// async fn add_once(node: &Node<Counter>) -> Result<u64, ProposeError> {
+    ///     let mut session = node.session().await?; // Keep it for further commands.
+    ///     session.propose(5_u32).await
+    /// }
+    /// # }
+    /// ```
+    ///
     /// # Cancel safety
     ///
     /// If the future is dropped, an unused session may stay open until it expires.

@@ -28,12 +28,29 @@ use crate::types::state_machine::StateMachine;
 use crate::types::state_machine::interceptor::Interceptor;
 
 impl<S: StateMachine> Node<S> {
-    /// Starts a node. See the [example](Node). Nodes that are given the same `transport` share it, if each has its own
+    /// Starts a node; [`Node`] shows a whole program. Nodes that are given the same `transport` share it, if each has its own
     /// [`Config::group`](Config::group()).
     ///
     /// `machine` is the initial state. A stored snapshot is restored into it before this returns. Later
     /// commands are applied once they are known to be committed, and [`read`](Node::read) waits for them.
     /// Byte limits in `config` are lowered to fit the transport and the storage.
+    ///
+    /// ```
+    /// use std::{error::Error, sync::Arc};
+    /// use quorate_raft::storage::Storage;
+    /// use quorate_raft::{Config, Node, StateMachine};
+    /// use quorate_transport::Transport;
+    ///
+    /// /// Starts node 1 of three. In production, `log` is `Log::open_healing("data")?`.
+    /// async fn start<S: StateMachine>(
+    ///     log: impl Storage,
+    ///     machine: S,
+    ///     transport: Arc<dyn Transport>,
+    /// ) -> Result<Node<S>, Box<dyn Error>> {
+    ///     let members = [(1, "db1:7000"), (2, "db2:7000"), (3, "db3:7000")];
+    ///     Ok(Node::start(Config::new(1).members(members), log, machine, transport).await?)
+    /// }
+    /// ```
     ///
     /// # Cancel safety
     ///

@@ -23,6 +23,17 @@ impl<C: Timer> Pipeline<C> {
     /// Before awaiting, you can set a deadline with [`Call::until`] and a classifier with [`Call::judged`]. By default
     /// an `Err` has an unknown outcome, so it is retried only with [`Stages::idempotent`](super::Stages::idempotent).
     ///
+    /// ```
+    /// use std::io;
+    /// use quorate_resilience::clock::Timer;
+    /// use quorate_resilience::pipeline::{CallError, Pipeline};
+    ///
+    /// # async fn fetch_user(_: u64) -> io::Result<String> { Ok("Ada".to_owned()) }
+    /// async fn user(users: &Pipeline<impl Timer>) -> Result<String, CallError<io::Error>> {
+    ///     users.call(|_context| fetch_user(7)).await
+    /// }
+    /// ```
+    ///
     /// # Cancel safety
     ///
     /// Dropping the future drops the operation and releases its probe slots and concurrency permits, without recording

@@ -13,6 +13,17 @@ use crate::{Budget, Clock, HedgePolicy, Observer, RetryConfig, RetryPolicy, cloc
 impl<C: Clock> Pipeline<C> {
     /// Creates a pipeline. `name` identifies it in events and in a [`Registry`](super::Registry).
     ///
+    /// ```
+    /// use std::time::Duration;
+    /// use quorate_resilience::clock::SystemClock;
+    /// use quorate_resilience::{Pipeline, Stages};
+    ///
+    /// let stages = Stages::new().timeout(Duration::from_secs(2));
+    /// let users = Pipeline::new("users", SystemClock, stages)?; // `TokioClock` for async calls
+    /// assert_eq!(users.name(), "users");
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
     /// # Errors
     ///
     /// [`StageError`] if the combination of stages is invalid.

@@ -70,6 +70,20 @@ impl Stages {
     ///
     /// It can cancel only an async operation that yields. An operation that blocks its thread must check
     /// [`CallContext::deadline`](crate::CallContext::deadline).
+    ///
+    /// ```
+    /// use std::{sync::Arc, time::Duration};
+    /// use quorate_resilience::retry::{RetryBudget, RetryPolicy};
+    /// use quorate_resilience::{Pipeline, Stages, clock::SystemClock};
+    ///
+    /// let budget = Arc::new(RetryBudget::new(Default::default())?);
+    /// let stages = Stages::new()
+    ///     .timeout(Duration::from_secs(2)) // the whole call
+    ///     .retry(RetryPolicy::new(Default::default())?.with_budget(budget))
+    ///     .timeout(Duration::from_millis(500)); // each attempt
+    /// let users = Pipeline::new("users", SystemClock, stages)?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     #[must_use]
     pub fn timeout(self, timeout: Duration) -> Self {
         self.with(Stage::Timeout(Limit::Fixed(timeout)))
@@ -85,6 +99,25 @@ impl Stages {
     ///
     /// Without [`idempotent`](Self::idempotent), only failures classified as not done are retried. The default
     /// classifier reports none as such.
+    ///
+    /// ```
+    /// use std::sync::Arc;
+    /// use quorate_resilience::retry::{RetryBudget, RetryPolicy};
+    /// use quorate_resilience::{Pipeline, Stages, clock::ManualClock};
+    ///
+    /// let budget = Arc::new(RetryBudget::new(Default::default())?);
+    /// let policy = RetryPolicy::new(Default::default())?.with_budget(budget);
+    /// let clock = ManualClock::new();
+    /// let stages = Stages::new().idempotent().retry(policy);
+    /// let users = Pipeline::new("users", clock.clone(), stages)?;
+    ///
+    /// let name = users.call_blocking(
+    ///     |context| if context.attempt == 1 { Err("restarting") } else { Ok("Ada") },
+    ///     |pause| clock.advance(pause),
+    /// );
+    /// assert_eq!(name.ok(), Some("Ada"));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     #[must_use]
     pub fn retry(self, policy: RetryPolicy) -> Self {
         self.with(Stage::Retry(Arc::new(policy)))
@@ -100,6 +133,18 @@ impl Stages {
     ///
     /// By default it counts any `Err`. Classify callers' bad requests with [`Call::judged`](crate::Call::judged), or one
     /// caller can open the circuit for all.
+    ///
+    /// ```
+    /// use std::sync::Arc;
+    /// use quorate_resilience::circuit_breaker::{Breaker, BreakerConfig};
+    /// use quorate_resilience::{Pipeline, Stages, clock::SystemClock};
+    ///
+    /// // Pipelines that call the same service can share its circuit breaker.
+    /// let breaker = Arc::new(Breaker::new(BreakerConfig::default())?);
+    /// let reads = Pipeline::new("reads", SystemClock, Stages::new().breaker(breaker.clone()))?;
+    /// let writes = Pipeline::new("writes", SystemClock, Stages::new().breaker(breaker))?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     #[must_use]
     pub fn breaker(self, breaker: Arc<Breaker>) -> Self {
         self.gate("breaker", breaker)

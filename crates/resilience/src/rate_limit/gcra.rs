@@ -48,6 +48,19 @@ impl RateLimiter {
 
     /// Takes one permit, without waiting.
     ///
+    /// ```
+    /// use std::time::Duration;
+    /// use quorate_resilience::Time;
+    /// use quorate_resilience::rate_limit::{Quota, RateLimiter};
+    ///
+    /// let limiter = RateLimiter::new(Quota::per_second(10, 1)?); // a burst of 1
+    /// let now = Time::from_millis(1_000); // or `SystemClock.now()`
+    /// assert!(limiter.check(now).is_ok());
+    /// let rejected = limiter.check(now).unwrap_err();
+    /// assert_eq!(rejected.retry_after, Some(Duration::from_millis(100)));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
     /// # Errors
     ///
     /// [`RejectedBy::RateLimited`](crate::RejectedBy::RateLimited), with the time until the next permit.

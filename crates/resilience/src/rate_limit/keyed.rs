@@ -117,6 +117,16 @@ impl KeyedLimiter {
 
     /// Takes one permit for `key`, without waiting.
     ///
+    /// ```
+    /// use quorate_resilience::clock::{Clock, SystemClock};
+    /// use quorate_resilience::error::Rejected;
+    /// use quorate_resilience::rate_limit::KeyedLimiter;
+    ///
+    /// fn admit(limiter: &KeyedLimiter, api_key: &str) -> Result<(), Rejected> {
+    ///     limiter.check(SystemClock.now(), api_key)
+    /// }
+    /// ```
+    ///
     /// # Errors
     ///
     /// [`RejectedBy::RateLimited`] with the time until the key's next permit, or [`RejectedBy::TooManyKeys`].

@@ -77,12 +77,32 @@ impl MemoryNetwork {
     /// Adds a node with a new boot ID. If the node is already present, its old transport is crashed first.
     ///
     /// The address of node 7 is `memory:7`.
+    ///
+    /// ```
+    /// use std::sync::Arc;
+    /// use quorate_transport::{MemoryNetwork, NodeId, Transport};
+    ///
+    /// /// One transport for each of the nodes 1, 2 and 3.
+    /// fn three_nodes(network: &MemoryNetwork) -> [Arc<dyn Transport>; 3] {
+    ///     [1, 2, 3].map(|id| Arc::new(network.join(NodeId::new(id))) as Arc<dyn Transport>)
+    /// }
+    /// ```
     #[doc(alias = "restart")]
     pub fn join(&self, node: NodeId) -> MemoryTransport {
         self.join_at(node, &node.to_string())
     }
 
     /// Partitions a node from all nodes that have joined so far.
+    ///
+    /// ```
+    /// use quorate_transport::{MemoryNetwork, NodeId};
+    ///
+    /// async fn without_node_3(network: &MemoryNetwork, test: impl Future<Output = ()>) {
+    ///     network.isolate(NodeId::new(3));
+    ///     test.await;
+    ///     network.mend_all();
+    /// }
+    /// ```
     pub fn isolate(&self, node: NodeId) {
         let others: Vec<NodeId> =
             self.0.lock().known.iter().copied().filter(|other| *other != node).collect();

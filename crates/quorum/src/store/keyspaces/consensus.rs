@@ -73,6 +73,16 @@ impl Consensus {
 
     /// Sets the value to `new` if it equals `expected`. `None` means absent.
     ///
+    /// ```
+    /// use quorate_quorum::{error::StoreError, keyspace::Consensus};
+    ///
+    /// /// Returns false if the name is taken.
+    /// async fn claim(names: &Consensus) -> Result<bool, StoreError> {
+    ///     let changed = names.compare_and_set("alice", None, Some("user 1".into())).await?;
+    ///     Ok(changed.applied)
+    /// }
+    /// ```
+    ///
     /// # Errors
     ///
     /// As for [`set`](Self::set). A mismatch is not an error: check [`Changed::applied`].
