@@ -3,6 +3,8 @@
 #[doc = include_str!("../docs/design.md")]
 pub mod design {}
 
+/// [runbook]: crate::manual::operations
+///
 #[doc = include_str!("../docs/operations.md")]
 pub mod operations {}
 

@@ -2,6 +2,7 @@
 //! [embedding]: manual::embedding
 //! [network]: manual::network
 //! [resizing]: manual::resizing
+//! [runbook]: crate::cluster
 //! [secrets]: manual::secrets
 //!
 #![doc = include_str!("../docs/cluster.md")]

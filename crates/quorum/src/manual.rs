@@ -12,6 +12,8 @@ pub mod consistency {}
 #[doc = include_str!("../docs/design.md")]
 pub mod design {}
 
+/// [runbook]: crate::manual::operations
+///
 #[cfg_attr(any(not(doctest), all(feature = "driver", feature = "redb")), doc = include_str!("../docs/operations.md"))]
 pub mod operations {}
 

@@ -23,6 +23,7 @@ pub mod clients {}
 /// [operations]: crate::manual::operations
 /// [recover]: crate::manual::operations#recover-from-the-loss-of-a-majority
 /// [restart]: crate::manual::operations#restart-a-node
+/// [runbook]: crate::manual::operations
 ///
 #[doc = include_str!("../docs/deployment.md")]
 pub mod deployment {}
@@ -33,6 +34,7 @@ pub mod design {}
 /// [replace a disk]: crate::manual::operations#replace-a-disk
 /// [recover]: crate::manual::operations#recover-from-the-loss-of-a-majority
 /// [large state]: crate::manual::large_state
+/// [runbook]: crate::manual::operations
 ///
 #[doc = include_str!("../docs/repair.md")]
 pub mod repair {}
@@ -55,6 +57,7 @@ pub mod locks {}
 /// [large state]: crate::manual::large_state
 /// [changing the state machine]: crate::manual::changing_the_state_machine
 /// [repair]: crate::manual::repair
+/// [runbook]: crate::manual::operations
 ///
 #[doc = include_str!("../docs/operations.md")]
 pub mod operations {}

@@ -21,11 +21,13 @@ pub mod manual {
     pub mod design {}
 
     /// [backups and recovery]: crate::manual::recovery
+    /// [runbook]: crate::manual::operations
     ///
     #[doc = include_str!("../docs/operations.md")]
     pub mod operations {}
 
     /// [when nodes fail]: crate::manual::operations#when-nodes-fail
+    /// [runbook]: crate::manual::operations
     ///
     #[doc = include_str!("../docs/recovery.md")]
     pub mod recovery {}

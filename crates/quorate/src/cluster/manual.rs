@@ -1,5 +1,7 @@
-//! Further pages on running a cluster. The [main page](crate::cluster) has the services, the settings and the common tasks.
+//! Further pages on running a cluster. The [main page](crate::cluster) has the services and the settings.
 
+/// [runbook]: crate::cluster
+///
 #[doc = include_str!("../../docs/deleting.md")]
 pub mod deleting {}
 
@@ -13,10 +15,12 @@ pub mod embedding {}
 #[doc = include_str!("../../docs/network.md")]
 pub mod network {}
 
-/// [restart]: crate::cluster#restart-or-upgrade
+/// [runbook]: crate::cluster
 ///
 #[doc = include_str!("../../docs/resizing.md")]
 pub mod resizing {}
 
+/// [runbook]: crate::cluster
+///
 #[doc = include_str!("../../docs/secrets.md")]
 pub mod secrets {}
