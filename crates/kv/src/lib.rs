@@ -1,9 +1,50 @@
+// The first definition of a label wins, so an item whose feature is off links to the table of features.
+#![cfg_attr(not(feature = "redb"), doc = "[`Store::open`]: #features")]
+#![cfg_attr(not(feature = "redb"), doc = "[`Store::open_healing`]: #features")]
+#![cfg_attr(not(feature = "sharded"), doc = "[`sharded`]: #features")]
 //! [differences from etcd]: manual::semantics#differences-from-etcd
 //! [semantics]: manual::semantics
 //! [operations]: manual::operations
 //! [design]: manual::design
+//! [`Condition`]: Condition
+//! [`error::Size`]: error::Size
+//! [`Handle`]: Handle
+//! [`handle::Replicated`]: handle::Replicated
+//! [`Keys`]: Keys
+//! [`Kv`]: Kv
+//! [`Kv::campaign`]: Kv::campaign
+//! [`Kv::count`]: Kv::count
+//! [`Kv::get_checked`]: Kv::get_checked
+//! [`Kv::grant`]: Kv::grant
+//! [`Kv::lock`]: Kv::lock
+//! [`Kv::put_typed`]: Kv::put_typed
+//! [`Kv::set_limits`]: Kv::set_limits
+//! [`Kv::update`]: Kv::update
+//! [`Kv::with_consistency`]: Kv::with_consistency
+//! [`Lease`]: Lease
+//! [`Lease::lost`]: Lease::lost
+//! [`lock`]: lock
+//! [`lock::job::Job`]: lock::job::Job
+//! [`Log::open_healing`]: Log::open_healing
+//! [`Member`]: Member
+//! [`Op`]: Op
+//! [`Scan`]: Scan
+//! [`sharded`]: sharded
+//! [`Store`]: Store
+//! [`Store::open`]: Store::open
+//! [`Store::open_healing`]: Store::open_healing
+//! [`Store::with_monotonic_revisions`]: Store::with_monotonic_revisions
+//! [`Txn`]: Txn
+//! [`Watch`]: Watch
+//! [`docs/benchmarks.md`]: #repository
+//! [`quorate`]: #repository
+//! [`quorate-admin`]: #repository
+//! [`quorate-replication`]: #repository
+//! [`quorate-sharded`]: #repository
+//! [`quorate::Cluster`]: #repository
 //!
 #![doc = include_str!("../README.md")]
+#![doc = "\n<style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>"]
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 

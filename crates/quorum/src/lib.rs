@@ -1,3 +1,19 @@
+// The first definition of a label wins, so an item whose feature is off links to the table of features.
+#![cfg_attr(not(feature = "analysis"), doc = "[`AnswerTimes`]: #features")]
+#![cfg_attr(not(feature = "analysis"), doc = "[`Levels`]: #features")]
+#![cfg_attr(not(feature = "backup"), doc = "[`storage::backup`]: #features")]
+#![cfg_attr(not(feature = "backup"), doc = "[`Store::backup`]: #features")]
+#![cfg_attr(not(feature = "consensus"), doc = "[`Consensus`]: #features")]
+#![cfg_attr(not(feature = "failure-detector"), doc = "[`Builder::failure_detector`]: #features")]
+#![cfg_attr(not(feature = "procedures"), doc = "[`Builder::seed`]: #features")]
+#![cfg_attr(not(feature = "procedures"), doc = "[`Store::add_node`]: #features")]
+#![cfg_attr(not(feature = "procedures"), doc = "[`Store::remove_node`]: #features")]
+#![cfg_attr(not(feature = "procedures"), doc = "[`Store::repair`]: #features")]
+#![cfg_attr(not(feature = "redb"), doc = "[`Redb`]: #features")]
+#![cfg_attr(not(feature = "scan"), doc = "[`LastWriter::scan`]: #features")]
+#![cfg_attr(not(feature = "typed"), doc = "[`LastWriter::typed`]: #features")]
+#![cfg_attr(not(feature = "typed"), doc = "[`Typed`]: #features")]
+#![cfg_attr(not(feature = "wal"), doc = "[`HintsOnDisk`]: #features")]
 //! [consistency]: manual::consistency
 //! [design]: manual::design
 //! [operations]: manual::operations
@@ -5,12 +21,48 @@
 //! [testing]: manual::testing
 //! [types]: manual::operations#change-the-type-of-typed-values
 //! [undetected]: manual::operations#what-cannot-be-detected
+//! [`AnswerTimes`]: status::AnswerTimes
+//! [`Builder::failure_detector`]: Builder::failure_detector
+//! [`Builder::seed`]: Builder::seed
+//! [`Config`]: Config
+//! [`Consensus`]: keyspace::Consensus
+//! [`Error::Indeterminate`]: error::Error::Indeterminate
+//! [`Handle`]: Handle
+//! [`HintsOnDisk`]: hints::HintsOnDisk
+//! [`keyspace::Causal`]: keyspace::Causal
+//! [`keyspace::LastWriter`]: keyspace::LastWriter
+//! [`LastWriter::scan`]: keyspace::LastWriter::scan
+//! [`LastWriter::typed`]: keyspace::LastWriter::typed
+//! [`Level`]: Level
+//! [`Level::QUORUM`]: Level::QUORUM
+//! [`level::Sloppy`]: level::Sloppy
+//! [`Levels`]: level::Levels
+//! [`protocol::Node`]: protocol::Node
+//! [`Redb`]: storage::Redb
+//! [`Register`]: keyspace::Register
+//! [`Session`]: session::Session
+//! [`storage::backup`]: storage::backup
+//! [`storage::Storage`]: storage::Storage
+//! [`Store`]: Store
+//! [`Store::add_node`]: Store::add_node
+//! [`Store::backup`]: Store::backup
+//! [`Store::change`]: Store::change
+//! [`Store::ready`]: Store::ready
+//! [`Store::remove_node`]: Store::remove_node
+//! [`Store::repair`]: Store::repair
+//! [`Token`]: session::Token
+//! [`Typed`]: keyspace::Typed
+//! [`View`]: View
+//! [`docs/benchmarks.md`]: #repository
+//! [`quorate-net`]: #repository
+//! [`quorate-single-leader`]: #repository
 //!
 #![cfg_attr(feature = "driver", doc = include_str!("../README.md"))]
 #![cfg_attr(
     not(feature = "driver"),
     doc = "Leaderless (Dynamo-style) replication, as a sans-IO state machine."
 )]
+#![doc = "\n<style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>"]
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 

@@ -1,10 +1,99 @@
+// The first definition of a label wins, so an item whose feature is off links to the table of features.
+#![cfg_attr(not(feature = "http"), doc = "[`ClientLayer`]: #features")]
+#![cfg_attr(not(feature = "http"), doc = "[`http_middleware`]: #features")]
+#![cfg_attr(not(feature = "metrics"), doc = "[`MetricsObserver`]: #features")]
+#![cfg_attr(not(feature = "quanta"), doc = "[`QuantaClock`]: #features")]
+#![cfg_attr(not(feature = "tokio"), doc = "[`retry()`]: #features")]
+#![cfg_attr(not(feature = "tokio"), doc = "[`retry_if`]: #features")]
+#![cfg_attr(not(feature = "tokio"), doc = "[`TokioClock`]: #features")]
+#![cfg_attr(not(feature = "tonic"), doc = "[`ByGrpcStatus`]: #features")]
+#![cfg_attr(not(feature = "tower"), doc = "[`middleware`]: #features")]
+#![cfg_attr(not(feature = "tower"), doc = "[`PipelineLayer`]: #features")]
 //! [overload and retry storms]: manual::overload
 //! [HTTP services]: manual::http
 //! [configuration files]: manual::configuration
 //! [testing]: manual::testing
 //! [design]: manual::design
+//! [`adaptive_concurrency`]: adaptive_concurrency
+//! [`AdaptiveLimiter`]: adaptive_concurrency::AdaptiveLimiter
+//! [`AdaptiveTimeout`]: timeout::AdaptiveTimeout
+//! [`Admission`]: client_throttle::Admission
+//! [`Aimd`]: adaptive_concurrency::Aimd
+//! [`BoxCallError`]: pipeline::BoxCallError
+//! [`Breaker`]: circuit_breaker::Breaker
+//! [`BreakerConfig::probes`]: circuit_breaker::BreakerConfig::probes
+//! [`Bulkhead`]: bulkhead::Bulkhead
+//! [bulkhead module]: bulkhead
+//! [`BulkheadLine`]: bulkhead::BulkheadLine
+//! [`ByGrpcStatus`]: http_middleware::ByGrpcStatus
+//! [`Call::judged`]: pipeline::Call::judged
+//! [`CallContext::deadline`]: pipeline::CallContext::deadline
+//! [`Caller`]: Caller
+//! [`CallError`]: pipeline::CallError
+//! [`circuit_breaker`]: circuit_breaker
+//! [`client_throttle`]: client_throttle
+//! [`ClientLayer`]: http_middleware::ClientLayer
+//! [`clock`]: clock
+//! [`Codel`]: load_shed::Codel
+//! [`CubicLimiter`]: client_throttle::CubicLimiter
+//! [`Dagor`]: load_shed::Dagor
+//! [`Deadline`]: timeout::Deadline
+//! [`EndpointChanges`]: health::EndpointChanges
+//! [`events`]: events
+//! [`fallback`]: fallback
+//! [`Gradient`]: adaptive_concurrency::Gradient
+//! [`Health`]: health::Health
+//! [health module]: health
+//! [`hedge`]: hedge
+//! [`HedgePolicy`]: hedge::HedgePolicy
+//! [`http_middleware`]: http_middleware
+//! [`KeyedLimiter`]: rate_limit::KeyedLimiter
+//! [`LastGood`]: fallback::LastGood
+//! [`load_shed`]: load_shed
+//! [`ManualClock`]: clock::ManualClock
+//! [`MetricsObserver`]: events::MetricsObserver
+//! [`middleware`]: middleware
+//! [`MinRtt`]: adaptive_concurrency::MinRtt
+//! [`PacedLimiter`]: rate_limit::PacedLimiter
+//! [`Pipeline`]: Pipeline
+//! [pipeline module]: pipeline
+//! [`Pipeline::call_blocking_with`]: Pipeline::call_blocking_with
+//! [`Pipeline::new`]: Pipeline::new
+//! [`Pipeline::warnings`]: Pipeline::warnings
+//! [`PipelineLayer`]: middleware::PipelineLayer
+//! [`Priority`]: Priority
+//! [`QuantaClock`]: clock::QuantaClock
+//! [`rate_limit`]: rate_limit
+//! [`RateLimiter`]: rate_limit::RateLimiter
+//! [`Readiness`]: health::Readiness
+//! [`Recorder`]: events::Recorder
+//! [`Registry`]: pipeline::Registry
+//! [`retry`]: mod@retry
+//! [`retry()`]: retry::retry()
+//! [`retry_if`]: retry::retry_if
+//! [`RetryBudget`]: retry::RetryBudget
+//! [`RetryConfig::total`]: retry::RetryConfig::total
+//! [`RetryPolicy`]: retry::RetryPolicy
+//! [`SharedHealth`]: health::SharedHealth
+//! [`SharedThrottle`]: rate_limit::SharedThrottle
+//! [`ShedLine`]: load_shed::ShedLine
+//! [`ShedQueue`]: load_shed::ShedQueue
+//! [`SlidingCounter`]: rate_limit::SlidingCounter
+//! [`SlidingLog`]: rate_limit::SlidingLog
+//! [`Stages`]: Stages
+//! [`Stages::timeout`]: Stages::timeout
+//! [`SystemClock`]: clock::SystemClock
+//! [`ThrottleBudget`]: retry::ThrottleBudget
+//! [`timeout`]: timeout
+//! [`TokenBudget`]: retry::TokenBudget
+//! [`TokioClock`]: clock::TokioClock
+//! [`Vegas`]: adaptive_concurrency::Vegas
+//! [`Verdict`]: pipeline::Verdict
+//! [`WithFallback`]: fallback::WithFallback
+//! [`docs/benchmarks.md`]: #repository
 //!
 #![doc = include_str!("../README.md")]
+#![doc = "\n<style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>"]
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
