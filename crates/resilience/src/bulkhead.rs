@@ -172,8 +172,8 @@ impl Bulkhead {
     ///
     /// # Errors
     ///
-    /// [`RejectedBy::TooLate`](crate::RejectedBy::TooLate) once the deadline passes, or
-    /// [`RejectedBy::QueueFull`](crate::RejectedBy::QueueFull).
+    /// [`RejectedBy::TooLate`] once the deadline passes, or
+    /// [`RejectedBy::QueueFull`].
     ///
     /// # Cancel safety
     ///

@@ -48,7 +48,7 @@ impl Store {
     }
 
     /// Stops the node and waits up to 10 s for its storage to be released. Operations in flight fail with
-    /// [`StoreError::Stopped`].
+    /// [`StoreError::Stopped`](super::StoreError::Stopped).
     ///
     /// For a planned restart, use [`shutdown_when_safe`](crate::handle::Replicated::shutdown_when_safe), which first waits until
     /// the cluster can spare the node.
@@ -99,8 +99,8 @@ impl Store {
         if is_running { self.wait_for(|status| status.is_full).await } else { Err(self.ended().await) }
     }
 
-    /// Marks a node as suspected or alive. Operations that need suspected nodes fail immediately. [`Builder::liveness`]
-    /// does this automatically.
+    /// Marks a node as suspected or alive. Operations that need suspected nodes fail immediately.
+    /// [`Builder::liveness`](super::Builder::liveness) does this automatically.
     pub fn suspect(&self, node: NodeId, suspected: bool) {
         self.0.driver.inbox().complete(Input::Suspicion { node, suspected });
     }
