@@ -459,6 +459,8 @@ impl<'a> Reader<'a> {
 pub(super) fn mark(bytes: &[u8]) -> Option<Vec<u8>> {
     let mut reader = Reader::new(bytes.strip_prefix(&PREFIX)?);
     loop {
+        // A collection without text may come first.
+        while reader.skip(END) {}
         let start = bytes.len() - reader.remaining();
         let Token::Text(text) = reader.token().ok()? else { continue };
         let end = bytes.len() - reader.remaining();
