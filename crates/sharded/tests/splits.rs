@@ -52,7 +52,11 @@ async fn a_split_sends_no_data_and_blocks_its_keys_for_a_few_round_trips() {
 
 #[tokio::test(start_paused = true)]
 async fn a_merge_grows_its_pages_in_spite_of_long_round_trips() {
-    let cluster = ShardedCluster::new(3, with_defaults).await;
+    let cluster = ShardedCluster::new(3, |config| {
+        with_defaults(config);
+        config.hot_spots.merge_after = Some(config.hot_spots.sustain);
+    })
+    .await;
     for key in ["a", "z"] {
         cluster.client.propose(key, Command::Resize(10 << 20)).await.unwrap();
     }
