@@ -68,7 +68,7 @@ impl Network {
         on_message: impl Fn(NodeIdentity, Incoming) -> Result<(), E> + Send + Sync + 'static,
         on_call: impl Fn(NodeIdentity, Incoming) -> Result<F, E> + Send + Sync + 'static,
     ) -> Result<Self, RegisterError> {
-        Self::register(transport, protocol, false, on_message, on_call)
+        Self::register(transport, protocol, Serving::MEMBERS, on_message, on_call)
     }
 
     /// Like [`serve`](Self::serve), also for senders with a client's credential. Both callbacks must check
@@ -79,13 +79,35 @@ impl Network {
         on_message: impl Fn(NodeIdentity, Incoming) -> Result<(), E> + Send + Sync + 'static,
         on_call: impl Fn(NodeIdentity, Incoming) -> Result<F, E> + Send + Sync + 'static,
     ) -> Result<Self, RegisterError> {
-        Self::register(transport, protocol, true, on_message, on_call)
+        Self::register(
+            transport,
+            protocol,
+            Serving { accepts_clients: true, ..Serving::MEMBERS },
+            on_message,
+            on_call,
+        )
+    }
+
+    /// Like [`serve_clients`](Self::serve_clients), for futures that never block, and so [need no task](Handler::needs_task).
+    pub fn serve_clients_without_tasks<E: Display, F: Future<Output = Result<Body, Status>> + Send>(
+        transport: Arc<dyn Transport>,
+        protocol: ProtocolId,
+        on_message: impl Fn(NodeIdentity, Incoming) -> Result<(), E> + Send + Sync + 'static,
+        on_call: impl Fn(NodeIdentity, Incoming) -> Result<F, E> + Send + Sync + 'static,
+    ) -> Result<Self, RegisterError> {
+        Self::register(
+            transport,
+            protocol,
+            Serving { accepts_clients: true, needs_task: false },
+            on_message,
+            on_call,
+        )
     }
 
     fn register<E: Display, F: Future<Output = Result<Body, Status>> + Send>(
         transport: Arc<dyn Transport>,
         protocol: ProtocolId,
-        accepts_clients: bool,
+        serving: Serving,
         on_message: impl Fn(NodeIdentity, Incoming) -> Result<(), E> + Send + Sync + 'static,
         on_call: impl Fn(NodeIdentity, Incoming) -> Result<F, E> + Send + Sync + 'static,
     ) -> Result<Self, RegisterError> {
@@ -93,7 +115,7 @@ impl Network {
         let is_closed = Arc::new(watch::Sender::new(false));
         let receiver = Receiver {
             protocol,
-            accepts_clients,
+            serving,
             on_message,
             on_call,
             undecodable: Arc::clone(&undecodable),
@@ -168,9 +190,20 @@ impl fmt::Debug for Network {
     }
 }
 
+/// A handler's answers to the methods of the same names.
+#[derive(Clone, Copy)]
+struct Serving {
+    accepts_clients: bool,
+    needs_task: bool,
+}
+
+impl Serving {
+    const MEMBERS: Self = Self { accepts_clients: false, needs_task: true };
+}
+
 struct Receiver<M, C> {
     protocol: ProtocolId,
-    accepts_clients: bool,
+    serving: Serving,
     on_message: M,
     on_call: C,
     undecodable: Arc<Counter>,
@@ -206,7 +239,11 @@ where
     F: Future<Output = Result<Body, Status>> + Send,
 {
     fn accepts_clients(&self) -> bool {
-        self.accepts_clients
+        self.serving.accepts_clients
+    }
+
+    fn needs_task(&self) -> bool {
+        self.serving.needs_task
     }
 
     fn on_message(&self, from: NodeIdentity, message: Incoming) {

@@ -126,6 +126,10 @@ impl Handler for ObservedHandler {
         self.handler.accepts_clients()
     }
 
+    fn needs_task(&self) -> bool {
+        self.handler.needs_task()
+    }
+
     fn on_message(&self, from: NodeIdentity, message: Incoming) {
         self.shared.received(from.node, Some(from.boot), self.shared.now());
         self.handler.on_message(from, message);

@@ -2,8 +2,10 @@
 
 mod hear;
 mod limits;
+mod wakers;
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::future::{Future, poll_fn};
 use std::io;
 use std::pin::{Pin, pin};
@@ -20,7 +22,8 @@ use tokio::task::AbortHandle;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 pub(crate) use self::limits::CallLimits;
-use self::limits::Share;
+use self::limits::{Place, Share, Taken};
+use self::wakers::{CallWaker, Signal, Wakers};
 use crate::bulk::{BulkRegistry, Event, Receiving};
 use crate::deadlines::Deadlines;
 use crate::frame::{Assembler, FrameReader, Header, Kind, Line, Outbox, Violation};
@@ -40,8 +43,8 @@ pub(crate) struct Services {
     pub(crate) warnings: Arc<Throttle>,
 }
 
-/// One task reads, writes and runs the handlers that are immediately ready. Each other handler gets its own task, which
-/// ends with the connection.
+/// One task reads, writes and runs the handlers that are immediately ready or need no task. Each other handler gets its
+/// own task, which ends with the connection.
 pub(crate) struct Inbound {
     stream: Stream,
     reader: FrameReader,
@@ -70,6 +73,9 @@ pub(crate) struct Inbound {
     is_leaving: bool,
     idle_since: Option<Instant>,
     calls: BTreeMap<u32, InProgress>,
+    wakers: Wakers,
+    /// A buffer for the calls that have been woken.
+    woken: Vec<Arc<Signal>>,
     /// The last request ID of each lane. IDs must increase.
     last: [Option<u32>; 3],
     /// Held by each call and stream handler's task, including cancelled ones that keep running.
@@ -95,14 +101,37 @@ struct Postponed {
 
 /// A pending handler. Dropping this drops its future.
 struct InProgress {
-    task: AbortHandle,
+    runner: Runner,
     lane: u8,
     expires: Option<Instant>,
 }
 
-impl Drop for InProgress {
+enum Runner {
+    Task {
+        _task: AbortOnDrop,
+    },
+    /// The connection's task polls it.
+    Polled {
+        answer: Answer,
+        waker: CallWaker,
+        _held: Held,
+    },
+}
+
+type Answer = Pin<Box<dyn Future<Output = Result<Body, Status>> + Send>>;
+
+/// What a pending handler counts against the limits.
+struct Held {
+    _place: Place,
+    _taken: Taken,
+    _running: Arc<()>,
+}
+
+struct AbortOnDrop(AbortHandle);
+
+impl Drop for AbortOnDrop {
     fn drop(&mut self) {
-        self.task.abort();
+        self.0.abort();
     }
 }
 
@@ -154,6 +183,8 @@ impl Inbound {
             is_leaving: false,
             idle_since: None,
             calls: BTreeMap::new(),
+            wakers: Wakers::default(),
+            woken: Vec::new(),
             last: [None; 3],
             running: Arc::default(),
             streams: BTreeMap::new(),
@@ -293,9 +324,12 @@ impl Inbound {
     ) -> Poll<Result<Option<Step>, Ending>> {
         let mut step = Step::default();
         while step.reads < READS {
+            // The responses of all woken calls then share one write.
+            let has_polled = self.poll_calls(cx);
             match self.poll_stream(cx) {
-                Ok(true) => step.reads += 1,
-                Ok(false) => break,
+                // Polling a call counts as a read, so that one that keeps waking itself cannot hold the thread.
+                Ok(has_read) if has_read || has_polled => step.reads += 1,
+                Ok(_) => break,
                 Err(ending) => return Poll::Ready(Err(ending)),
             }
         }
@@ -318,6 +352,29 @@ impl Inbound {
         }
         step.timer = timer.poll(cx).is_ready();
         if step.reads > 0 || step.timer || step.told { Poll::Ready(Ok(Some(step))) } else { Poll::Pending }
+    }
+
+    /// Polls the calls without a task that have been woken. Returns false if there are none.
+    fn poll_calls(&mut self, cx: &Context<'_>) -> bool {
+        let mut woken = std::mem::take(&mut self.woken);
+        self.wakers.collect(cx, &mut woken);
+        let has_polled = !woken.is_empty();
+        for signal in woken.drain(..) {
+            let request = signal.acknowledge();
+            // The call may have been cancelled.
+            let Entry::Occupied(mut call) = self.calls.entry(request) else { continue };
+            let Runner::Polled { answer, waker, .. } = &mut call.get_mut().runner else { continue };
+            let Poll::Ready(result) = answer.as_mut().poll(&mut Context::from_waker(&waker.waker)) else {
+                continue;
+            };
+            let InProgress { runner, lane, .. } = call.remove();
+            if let Runner::Polled { waker, .. } = runner {
+                self.wakers.give_back(waker);
+            }
+            self.answer(request, lane, result);
+        }
+        self.woken = woken;
+        has_polled
     }
 
     /// Writes pending data and processes input. Returns false if neither can progress.

@@ -61,6 +61,14 @@ pub trait Handler: Send + Sync + 'static {
     fn accepts_clients(&self) -> bool {
         false
     }
+
+    /// Whether a call that waits gets a task of its own. The default is `true`.
+    ///
+    /// With `false`, a transport may poll the future of [`on_call`](Self::on_call) on the task that serves the connection, which
+    /// costs less. That future must then never block or compute for long. A wrapper should forward this method.
+    fn needs_task(&self) -> bool {
+        true
+    }
 }
 
 /// A received message or request.

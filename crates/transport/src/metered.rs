@@ -135,6 +135,10 @@ impl Handler for MeteredHandler {
         self.handler.accepts_clients()
     }
 
+    fn needs_task(&self) -> bool {
+        self.handler.needs_task()
+    }
+
     fn on_message(&self, from: NodeIdentity, message: Incoming) {
         let meter = self.meters.of(from.node);
         meter.received[message.lane.index()].increment(1);

@@ -86,6 +86,8 @@ struct Table {
 
 struct Entry {
     handler: Arc<dyn Handler>,
+    /// The handler's answer, so that its code never runs under the lock.
+    needs_task: bool,
     /// Calls in progress, each of which holds one [`Permit`].
     calls: AtomicUsize,
 }
@@ -113,6 +115,7 @@ impl Registry {
         protocol: ProtocolId,
         handler: Arc<dyn Handler>,
     ) -> Result<Registration, RegisterError> {
+        let needs_task = handler.needs_task();
         let mut table = self.write();
         if table.closed {
             return Err(RegisterError::Closed);
@@ -120,7 +123,7 @@ impl Registry {
         if table.entries.contains_key(&protocol) {
             return Err(RegisterError::Taken(protocol));
         }
-        table.entries.insert(protocol, Arc::new(Entry { handler, calls: AtomicUsize::new(0) }));
+        table.entries.insert(protocol, Arc::new(Entry { handler, needs_task, calls: AtomicUsize::new(0) }));
         let registry = Arc::downgrade(&self.table);
         Ok(Registration::new(move || {
             let removed = registry.upgrade().and_then(|table| {
@@ -194,6 +197,11 @@ impl Registry {
             })
             .await
         }
+    }
+
+    /// Whether a call of this protocol [needs a task](Handler::needs_task) while it waits.
+    pub fn needs_task(&self, protocol: ProtocolId) -> bool {
+        self.read().entries.get(&protocol).is_none_or(|entry| entry.needs_task)
     }
 
     /// Drops all handlers and rejects further registrations.

@@ -115,6 +115,10 @@ impl Handler for TracedHandler {
         self.handler.accepts_clients()
     }
 
+    fn needs_task(&self) -> bool {
+        self.handler.needs_task()
+    }
+
     fn on_message(&self, from: NodeIdentity, message: Incoming) {
         let span = tracing::trace_span!(
             target: "quorate_transport", "message", node = %self.node, peer = %from.node, boot = %from.boot,

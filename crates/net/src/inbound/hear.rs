@@ -9,7 +9,9 @@ use quorate_transport::{Access, Body, Incoming, Lane, ProtocolId, Status, Status
 use tokio::time::Instant;
 
 use super::limits::Place;
-use super::{Event, InProgress, Inbound, Postponed, Receiving, status_body, weight};
+use super::{
+    AbortOnDrop, Answer, Event, Held, InProgress, Inbound, Postponed, Receiving, Runner, status_body, weight,
+};
 use crate::bulk::BulkOpen;
 use crate::frame::{Frame, Header, Kind, Violation, detached};
 use crate::handshake::Class;
@@ -131,28 +133,46 @@ impl Inbound {
             Err(status) => return self.answer(request, lane, Err(status)),
         };
         let expires = call.deadline.and_then(|deadline| now.checked_add(deadline));
+        let waker = (!self.services.registry.needs_task(call.protocol)).then(|| self.wakers.take(request));
         let mut answer = Box::pin(self.services.registry.answer(self.peer, call));
         // Poll once inline, because most handlers are immediately ready and need no task.
-        if let Poll::Ready(result) = answer.as_mut().poll(cx) {
+        let polled = match &waker {
+            Some(waker) => answer.as_mut().poll(&mut Context::from_waker(&waker.waker)),
+            None => answer.as_mut().poll(cx),
+        };
+        if let Poll::Ready(result) = polled {
             drop((answer, place));
+            if let Some(waker) = waker {
+                self.wakers.give_back(waker);
+            }
             return self.answer(request, lane, result);
         }
-        let (events, unsorted) = (self.events.clone(), self.unsorted.clone());
-        let (held, taken) = ((place, self.running.clone()), self.share.take(urgency, len));
-        let task = tokio::spawn(async move {
-            let result = answer.await;
-            drop((held, taken));
-            unsorted.fetch_add(weight(&result), Ordering::Relaxed);
-            // An error means that the connection has closed.
-            let _ = events.send(Event::Answered(request, result));
-        });
-        self.calls.insert(request, InProgress { task: task.abort_handle(), lane, expires });
+        let held =
+            Held { _place: place, _taken: self.share.take(urgency, len), _running: self.running.clone() };
+        let runner = match waker {
+            Some(waker) => Runner::Polled { answer, waker, _held: held },
+            None => self.spawn(request, answer, held),
+        };
+        self.calls.insert(request, InProgress { runner, lane, expires });
         if let Some(expires) = expires {
             let calls = &self.calls;
             self.deadlines.add(expires, request, calls.len(), |at, id| {
                 calls.get(&id).is_some_and(|call| call.expires == Some(at))
             });
         }
+    }
+
+    fn spawn(&self, request: u32, answer: Answer, held: Held) -> Runner {
+        let events = self.events.clone();
+        let unsorted = self.unsorted.clone();
+        let task = tokio::spawn(async move {
+            let result = answer.await;
+            drop(held);
+            unsorted.fetch_add(weight(&result), Ordering::Relaxed);
+            // An error means that the connection has closed.
+            let _ = events.send(Event::Answered(request, result));
+        });
+        Runner::Task { _task: AbortOnDrop(task.abort_handle()) }
     }
 
     /// Whether a call may begin.

@@ -139,3 +139,52 @@ async fn an_unsolicited_pong_is_a_violation() {
         assert_eq!(inbound.hear(&mut cx, Instant::now()), verdict);
     }
 }
+
+/// Answers once its sender is used or dropped.
+#[derive(Default)]
+struct WithoutTask(std::sync::Mutex<Vec<tokio::sync::oneshot::Sender<()>>>);
+
+#[async_trait]
+impl Handler for WithoutTask {
+    async fn on_call(&self, _: NodeIdentity, _: Incoming) -> Result<Body, Status> {
+        let (sender, released) = tokio::sync::oneshot::channel();
+        self.0.lock().unwrap().push(sender);
+        let _ = released.await;
+        Ok(Body::new())
+    }
+
+    fn needs_task(&self) -> bool {
+        false
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_connection_polls_calls_without_a_task_and_drops_them_when_they_end() {
+    let mut inbound = inbound(Class::Main, &EndpointConfig::default());
+    let (handler, protocol) = (Arc::new(WithoutTask::default()), ProtocolId::new(0x7001));
+    let _registration = inbound.services.registry.register(protocol, handler.clone()).unwrap();
+    let mut cx = Context::from_waker(Waker::noop());
+    for (kind, request) in [(Kind::Request, 1), (Kind::Request, 2), (Kind::Request, 3), (Kind::Cancel, 2)] {
+        let mut header = Header::of_request(kind, request);
+        header.lane = 1;
+        header.protocol = protocol.get();
+        header.deadline_ms = 50;
+        header.body_crc = crc32c::crc32c(&Bytes::new());
+        inbound.reader.room().extend_from_slice(&header.encode());
+    }
+    inbound.hear(&mut cx, Instant::now()).unwrap();
+    assert_eq!(tokio::runtime::Handle::current().metrics().num_alive_tasks(), 0);
+    let [first, cancelled, late] = std::mem::take(&mut *handler.0.lock().unwrap()).try_into().unwrap();
+    assert!(cancelled.is_closed() && !late.is_closed());
+    assert!(!inbound.poll_calls(&cx));
+
+    first.send(()).unwrap();
+    assert!(inbound.poll_calls(&cx));
+    assert_eq!(Vec::from_iter(inbound.calls.keys().copied()), [3]);
+    assert!(inbound.outbox.pending() > 0);
+
+    tokio::time::advance(std::time::Duration::from_millis(50)).await;
+    inbound.expire(Instant::now());
+    assert!(late.is_closed());
+    assert_eq!(Arc::strong_count(&inbound.running), 1);
+}

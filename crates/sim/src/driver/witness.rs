@@ -264,6 +264,10 @@ impl Handler for WatchedHandler {
         self.inner.accepts_clients()
     }
 
+    fn needs_task(&self) -> bool {
+        self.inner.needs_task()
+    }
+
     fn on_message(&self, from: NodeIdentity, message: Incoming) {
         self.wires.arrived(from.node, self.here, Kind::OneWay, &message);
         self.inner.on_message(from, message);

@@ -33,6 +33,10 @@ impl Handler for Inbound {
         self.handler.accepts_clients()
     }
 
+    fn needs_task(&self) -> bool {
+        self.handler.needs_task()
+    }
+
     fn on_message(&self, from: NodeIdentity, message: Incoming) {
         if !self.is_cut(from.node, Cut::is_inbound) {
             self.handler.on_message(from, message);
