@@ -45,6 +45,8 @@ use crate::{Claim, Config, Disk, Error, Sealed, StreamId};
 pub struct Log<#[cfg(any(unix, windows))] D: Disk = Directory, #[cfg(not(any(unix, windows)))] D: Disk> {
     pub(crate) disk: D,
     pub(crate) config: Config,
+    /// While segments grow on demand: the configured size. `config` then has the present one.
+    pub(crate) segment_bytes_max: Option<u32>,
     pub(crate) store: StoreId,
     pub(crate) sealed: Sealed<D>,
     pub(crate) streams: BTreeMap<StreamId, Stream>,

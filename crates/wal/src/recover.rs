@@ -331,6 +331,7 @@ fn start_log<D: Disk>(
         recorded_end: last_group(names, store),
         disk,
         config,
+        segment_bytes_max: None,
         store,
         streams: replay.streams,
         segments,

@@ -60,6 +60,33 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
+    /// Lets the segments follow the size of the log, so that a small log takes little disk and a large one few files.
+    ///
+    /// Segments then have 4 MiB, and four times as much whenever the live records exceed eight segments, up to
+    /// [`segment_bytes`](crate::Config::segment_bytes). They shrink only at this call, so make it after each opening. A larger
+    /// record still fits.
+    ///
+    /// # Errors
+    /// As [`shrink`](Log::shrink).
+    pub fn grow_segments_on_demand(&mut self) -> Result<(), Error> {
+        let max = *self.segment_bytes_max.get_or_insert(self.config.segment_bytes);
+        self.config.segment_bytes = max.min(ON_DEMAND_SEGMENT_MIN);
+        self.grow_segments_if_needed();
+        self.shrink()?;
+        self.drop_useless_spares();
+        Ok(())
+    }
+
+    /// It runs when a segment begins, which leaves the background thread time to prepare the next in its new length.
+    pub(crate) fn grow_segments_if_needed(&mut self) {
+        let Some(max) = self.segment_bytes_max else { return };
+        let live: u64 = self.segments.iter().map(|segment| segment.live()).sum();
+        let length = &mut self.config.segment_bytes;
+        while *length < max && live > ON_DEMAND_SEGMENTS * u64::from(*length) {
+            *length = max.min(length.saturating_mul(4));
+        }
+    }
+
     /// Leaves the current segment before it is full. All changes must be committed.
     fn switch_segment(&mut self) -> Result<(), Error> {
         self.await_preparer()?;
@@ -252,3 +279,7 @@ impl<D: Disk> Log<D> {
 fn full(bytes: u32) -> Error {
     Error::Full { bytes: bytes.into(), outcome: Outcome::Unknown }
 }
+
+const ON_DEMAND_SEGMENT_MIN: u32 = 4 << 20;
+/// Segments grow once the live records would fill this many.
+const ON_DEMAND_SEGMENTS: u64 = 8;

@@ -227,6 +227,7 @@ impl<D: Disk> Log<D> {
         self.segment_mut(sequence).file = Some((spare.name, spare.file));
         self.finally("write to", sequence, written)?;
         self.head = sequence;
+        self.grow_segments_if_needed();
         self.drop_useless_spares();
         if !self.disk.concurrent() && self.reserve.is_some() {
             self.fill_reserve()?;

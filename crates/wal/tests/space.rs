@@ -224,3 +224,34 @@ fn shrinking_frees_the_files_of_a_larger_segment_size() {
     assert!(disk.names().iter().all(|name| disk.contents(name).unwrap().len() <= 4096));
     assert_eq!(Log::with_disk(disk, Config::with_segment_bytes(4096)).unwrap().range(A), 2..3);
 }
+
+#[test]
+fn segments_on_demand_follow_the_live_records_and_take_a_larger_record() {
+    let disk = SimulatedDisk::new(1);
+    let open = || {
+        let mut log = Log::with_disk(disk.clone(), Config::default()).unwrap();
+        log.grow_segments_on_demand().unwrap();
+        log
+    };
+    let largest = || disk.names().iter().map(|name| disk.contents(name).unwrap().len()).max().unwrap();
+    let record = vec![1; 512 << 10];
+    let mut log = open();
+    for index in 1..=50 {
+        log.append(A, index, &record).unwrap();
+        log.remove_prefix(A, index.saturating_sub(4).max(1)).unwrap();
+        log.commit().unwrap();
+    }
+    assert!(disk.used() <= 20 << 20, "{} bytes", disk.used());
+
+    log.append(B, 1, &vec![2; 6 << 20]).unwrap();
+    log.commit().unwrap();
+    drop(log);
+    let mut log = open();
+    assert_eq!(log.read(B, 1, 2, usize::MAX).unwrap()[0].1.len(), 6 << 20);
+
+    for index in 51..=130 {
+        log.append(A, index, &record).unwrap();
+        log.commit().unwrap();
+    }
+    assert_eq!(largest(), 16 << 20);
+}
