@@ -9,6 +9,7 @@ mod error;
 mod exchange;
 pub(crate) mod feed;
 mod link;
+mod local;
 mod polls;
 mod protocol;
 mod server;
@@ -44,8 +45,8 @@ pub(crate) use self::sessions::Borrowed;
 use self::sessions::Sessions;
 #[doc(hidden)]
 pub use self::task::{in_task, runtime_id};
-use crate::node::Node;
 use crate::node::feed::Source;
+use crate::node::{self, Node};
 use crate::types::entry::Index;
 use crate::types::read_token::ReadToken;
 use crate::types::state_machine::{Command, DiskStateMachine, OnDisk, QueryContext, StateMachine};
@@ -257,13 +258,45 @@ impl<S: Service> Client<S> {
         ))
     }
 
-    fn response(&self, Answer { bytes, token, .. }: Answer) -> Result<S::Response, ClientError> {
+    fn response(&self, Answer { bytes, response, token, .. }: Answer) -> Result<S::Response, ClientError> {
         self.adopt_token(token);
-        typed::decode(&bytes).map_err(|error| ClientError::ResponseLost(error.0))
+        match response {
+            Some(slot) => Ok(node::response::<S>(slot)),
+            None => typed::decode(&bytes).map_err(|error| ClientError::ResponseLost(error.0)),
+        }
     }
 
     fn link(&self) -> &Arc<Link> {
         &self.sessions.link
+    }
+}
+
+/// The shortcuts of `quorate-kv`.
+#[doc(hidden)]
+impl<S: Service> Client<S> {
+    /// Like [`propose`](Self::propose), for the encoding of a command that needs no application version.
+    pub async fn propose_encoded(&self, command: Bytes) -> Result<S::Response, ClientError> {
+        self.response(self.sessions.propose_in_turn((0, command)).await?)
+    }
+
+    /// Whether it was made by [`local`](Self::local).
+    pub fn is_local(&self) -> bool {
+        matches!(self.link().route, Route::Local(_))
+    }
+
+    /// Like [`query_with`](Self::query_with), but it encodes nothing. The client must be [local](Self::is_local).
+    pub async fn query_locally(
+        &self,
+        consistency: Consistency,
+        query: S::Query,
+    ) -> Result<S::Answer, ClientError>
+    where
+        S::Query: Clone,
+    {
+        let read = move |state: &dyn std::any::Any, context: &QueryContext| {
+            node::downcast::<S>(state).query_with_context(query, context)
+        };
+        self.link().read_locally(consistency, read).await
     }
 }
 

@@ -49,6 +49,8 @@ use quorate_core::Fingerprint;
 pub use quorate_core::{BootId, Core, Time};
 
 pub(crate) use self::applier::AnyApplier;
+#[cfg(feature = "driver")]
+pub(crate) use self::applier::History;
 pub use self::applier::{Answer, Applier, ApplyError, SnapshotView};
 #[cfg(feature = "driver")]
 pub(crate) use self::applier::{Answers, Slot, panic_text, recorded_poison};
@@ -285,7 +287,10 @@ impl Engine {
                 self.snapshots.taken(state, last, data, Some(bytes));
                 self.finish_rewrite();
             }
-            Completion::Synced(last) => self.snapshots.taken(state, last, IN_DATABASE, None),
+            Completion::Synced { last, size_bytes } => {
+                state.attachment.database_bytes = size_bytes;
+                self.snapshots.taken(state, last, IN_DATABASE, None);
+            }
             Completion::Damage(damage) => self.damage_found(damage),
             Completion::NoData => self.snapshots.want_data(),
             Completion::Stored(download, bytes) => {

@@ -27,7 +27,7 @@ use std::sync::Arc;
 
 pub(crate) use self::any::AnyNode;
 #[cfg(feature = "typed")]
-pub(crate) use self::proposals::{Prepared, prepare, response};
+pub(crate) use self::proposals::{Prepared, prepare, prepare_canonical, response};
 #[cfg(feature = "typed")]
 pub(crate) use self::reads::downcast;
 pub use self::sessions::Session;

@@ -1,5 +1,6 @@
 //! Streamed snapshots, log retention, and calls behind a busy state machine.
 
+mod flushes;
 mod on_disk;
 
 use std::sync::{Arc, Mutex, mpsc};

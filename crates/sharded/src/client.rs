@@ -318,6 +318,9 @@ impl Shared {
     ) -> Result<T, Error> {
         timeout(self.timeout, call).await.unwrap_or_else(|_| {
             let attempts = lock(attempts);
+            if let Some(cause) = self.nodes.refusal() {
+                return Err(attempts.error(Error::Refused, cause));
+            }
             let cause = attempts.cause.as_deref().unwrap_or("no server answered");
             Err(attempts.error(Error::Unavailable, format!("gave up after {:?}: {cause}", self.timeout)))
         })

@@ -125,7 +125,9 @@ impl Client {
                         .await
                         .inspect_err(|_| servers.failed(server))
                 }
-                Err(error) => Err(Error::unavailable(error)),
+                Err(error) => {
+                    Err(servers.refusal().map_or_else(|| Error::unavailable(error), Error::Refused))
+                }
             },
         };
         match response.inspect_err(|error| self.note_failure(error))? {

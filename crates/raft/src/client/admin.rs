@@ -246,15 +246,44 @@ impl Admin {
     pub async fn backup_to(
         &self,
         path: impl AsRef<Path>,
-        mut progress: impl FnMut(u64),
+        progress: impl FnMut(u64),
     ) -> Result<EntryId, ClientError> {
         let path = path.as_ref().to_owned();
+        self.download(AdminRequest::StartBackup, path, progress).await
+    }
+
+    /// Like [`backup_to`](Self::backup_to), for the backup that
+    /// [`Node::backup_without_history_to`](crate::Node::backup_without_history_to) writes.
+    ///
+    /// # Errors
+    ///
+    /// As for [`backup_to`](Self::backup_to), or [`ClientError::VersionRequired`] from a server of release 0.1.3 or earlier.
+    pub async fn backup_without_history_to(
+        &self,
+        path: impl AsRef<Path>,
+        progress: impl FnMut(u64),
+    ) -> Result<EntryId, ClientError> {
+        let path = path.as_ref().to_owned();
+        match self.download(AdminRequest::StartBackupWithoutHistory, path, progress).await {
+            Err(ClientError::Codec(_)) => Err(ClientError::VersionRequired(
+                "a backup without history needs release 0.1.4 on the server".to_owned(),
+            )),
+            result => result,
+        }
+    }
+
+    async fn download(
+        &self,
+        start: AdminRequest,
+        path: std::path::PathBuf,
+        mut progress: impl FnMut(u64),
+    ) -> Result<EntryId, ClientError> {
         let failed = |error: io::Error| ClientError::File(format!("{}: {error}", path.display()));
         let created = path.clone();
         let mut new = blocking(move || NewFile::create(&created)).await.map_err(failed)?;
         // The first call finds a live server. A view of a large state may take long, so the second has more time.
         self.members().await?;
-        let request = Request::Admin(self.encode(&AdminRequest::StartBackup)?);
+        let request = Request::Admin(self.encode(&start)?);
         let started =
             self.0.call(request, Effect::Once(LONG_CALL_MAX)).await.map_err(|error| match error {
                 ClientError::Indeterminate(cause) => ClientError::Unavailable(cause),

@@ -15,6 +15,9 @@ pub enum ClientError {
     #[error("outcome unknown: {0}; the request may still take effect, so check before retrying")]
     Indeterminate(String),
     /// Not done: the server refused the request, and would refuse it again.
+    ///
+    /// A call that has used up its timeout also ends with this error in two cases. Either no server accepts the client's
+    /// credential and most refuse it. Or no server has ever served this client's group, and they serve other groups.
     #[error("not done: {0}")]
     Refused(String),
     /// Not done: the request or its answer exceeds a size limit.

@@ -15,7 +15,9 @@ use quorate_core::{NodeId, Outcome};
 use quorate_transport::{CallError, Lane, Message, Reason, StatusCode, Transport};
 use tokio::time::Instant;
 
-use super::protocol::{CLIENT_PROTOCOL, Code, Expected, FEED_PROTOCOL, Failure, Reply, Request};
+use super::protocol::{
+    CLIENT_PROTOCOL, Code, Expected, FEED_PROTOCOL, Failure, NO_SUCH_GROUP, Reply, Request,
+};
 use crate::client::feed::streams::Filter;
 use crate::types::identity::Instance;
 
@@ -119,7 +121,9 @@ impl Exchange {
             CallError::Remote(status) if status.code() == StatusCode::Overloaded => Code::Busy,
             CallError::Remote(status) if status.code() == StatusCode::Unsupported => {
                 let (group, served) = (self.group, status.text());
-                return Code::NotServed.because(format!(
+                let code =
+                    if served.starts_with(NO_SUCH_GROUP) { Code::NoSuchGroup } else { Code::NotServed };
+                return code.because(format!(
                     "node {node} serves no clients of group {group}: {served}; check the name, or see `Node::serve`"
                 ));
             }

@@ -7,7 +7,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::FutureExt;
 use futures_util::future::{Either, join_all, select};
 use quorate_core::{NodeId, Rng};
 use quorate_transport::{AddressError, Refusal, Transport};
@@ -18,9 +17,10 @@ use super::admin::messages::{self, MemberList};
 use super::exchange::Exchange;
 use super::polls::Polls;
 use super::protocol::{Code, Failure, Reply, Request};
-use super::server::{Caller, Responder};
+use super::server::Responder;
 use super::servers::{Choice, Servers};
-use super::{ClientConfig, ClientError, Consistency, in_task};
+use super::{ClientConfig, ClientError, Consistency, in_task, local};
+use crate::engine::Slot;
 use crate::types::read_token::ReadToken;
 
 pub(crate) struct Link {
@@ -35,6 +35,8 @@ pub(crate) struct Link {
     /// Seeds the jitter of the next retry.
     retries: AtomicU64,
     has_connected: AtomicBool,
+    /// Whether any server has ever answered for this group, even with an error.
+    was_served: AtomicBool,
     is_failing: AtomicBool,
 }
 
@@ -62,7 +64,9 @@ enum Better {
 /// The retries of one call.
 #[derive(Clone)]
 pub(super) struct Attempts {
-    deadline: Instant,
+    pub(super) deadline: Instant,
+    /// Whether a server may be about to serve the group.
+    met_starting_server: bool,
     /// Whether an attempt may have taken effect.
     pub(super) is_in_doubt: bool,
     /// The last reason that a server gave. It says more than a failure to reach another.
@@ -87,6 +91,7 @@ impl Attempts {
             | Code::OtherCluster
             | Code::Successor
             | Code::NotServed
+            | Code::NoSuchGroup
             | Code::Busy
             | Code::InDoubt
             | Code::SessionExpired => ClientError::Unavailable(text),
@@ -125,6 +130,7 @@ impl Link {
             seen: Mutex::default(),
             answers: 0.into(),
             has_connected: false.into(),
+            was_served: false.into(),
             is_failing: false.into(),
         })
     }
@@ -146,7 +152,12 @@ impl Link {
     }
 
     pub(super) fn attempts(&self) -> Attempts {
-        Attempts { deadline: Instant::now() + self.config.timeout, is_in_doubt: false, reason: None }
+        Attempts {
+            deadline: Instant::now() + self.config.timeout,
+            met_starting_server: false,
+            is_in_doubt: false,
+            reason: None,
+        }
     }
 
     /// Runs a call once it has a place among those in flight.
@@ -229,13 +240,12 @@ impl Link {
             };
             attempts.is_in_doubt |= failure.code == Code::InDoubt && effect != Effect::None;
             let may_repeat = !(attempts.is_in_doubt && matches!(effect, Effect::Once(_)));
-            let is_transient = failure.code.leaves_server() || failure.code == Code::Busy;
-            if !(is_transient && may_repeat) {
+            if !(failure.code.is_transient() && may_repeat) {
                 return Err(failure);
             }
             // The last attempt needs time for an answer, or it would turn a known outcome into an unknown one.
             if Instant::now() + pause + start.elapsed() / 2 >= attempts.deadline {
-                return Err(Failure { text: attempts.reason.take().unwrap_or(failure.text), ..failure });
+                return Err(self.give_up(failure, attempts));
             }
             if start.elapsed() >= patience {
                 patience *= 2;
@@ -244,10 +254,29 @@ impl Link {
             if let Request::Poll { wait, .. } = request.to_mut() {
                 *wait = Duration::ZERO;
             }
-            // Calls that were refused together must not return together.
-            sleep(Rng::from_seed(self.retries.fetch_add(1, Relaxed)).duration(Duration::ZERO..pause)).await;
-            pause = PAUSE_MAX.min(pause * 2);
+            Box::pin(self.back_off(&mut pause)).await;
         }
+    }
+
+    /// Sleeps for a random part of `pause`, so that calls that were refused together do not return together, and doubles it.
+    pub(super) async fn back_off(&self, pause: &mut Duration) {
+        let mut rng = Rng::from_seed(self.retries.fetch_add(1, Relaxed));
+        sleep(rng.duration(Duration::ZERO..*pause)).await;
+        *pause = PAUSE_MAX.min(*pause * 2);
+    }
+
+    /// The failure of a call that has used up its time. It is final if a further call would get the same answer.
+    fn give_up(&self, last: Failure, attempts: &mut Attempts) -> Failure {
+        if let Route::Remote(servers) = &self.route {
+            if let Some(refusal) = servers.refusal() {
+                return Code::Refused.because(refusal);
+            }
+        }
+        // A client that was served before has the right name, so it is waiting for servers that restart.
+        let is_unknown_group =
+            last.code == Code::NoSuchGroup && !attempts.met_starting_server && !self.was_served.load(Relaxed);
+        let code = if is_unknown_group { Code::Refused } else { last.code };
+        Failure { code, text: attempts.reason.take().unwrap_or(last.text) }
     }
 
     async fn attempt(
@@ -259,11 +288,7 @@ impl Link {
         let servers = match &self.route {
             Route::Local(responder) => {
                 // Boxed, to keep the future of a remote call small.
-                let reply = responder.respond(Caller::local(responder.id()), request.clone()).boxed();
-                let reply = timeout_at(Instant::now() + limit, reply).await;
-                let Reply { token, result, .. } =
-                    reply.map_err(|_| Code::InDoubt.because("the call timed out"))?;
-                return result.map(|bytes| Answer { bytes, token, server: responder.id() });
+                return Box::pin(local::attempt(responder, request, Instant::now() + limit)).await;
             }
             Route::Remote(servers) => servers,
         };
@@ -285,6 +310,7 @@ impl Link {
         let reply = self.call_node(servers.transport(), choice.node(), request, limit).await;
         silence.start = None;
         let result = reply.and_then(|reply| {
+            self.was_served.store(true, Relaxed);
             let better = match reply.leader {
                 Some(leader) if leader != choice.node() => Better::Leader(leader),
                 None if reply.result.is_ok() && matches!(request, Request::Query { .. }) => {
@@ -295,9 +321,19 @@ impl Link {
             self.follow(choice.node(), better);
             reply.leader.filter(|_| is_poll).inspect(|leader| self.find_follower(servers, *leader));
             attempts.reason = reply.result.as_ref().err().map(|failure| failure.text.clone());
-            reply.result.map(|bytes| Answer { bytes, token: reply.token, server: choice.node() })
+            reply.result.map(|bytes| Answer {
+                bytes,
+                response: None,
+                token: reply.token,
+                server: choice.node(),
+            })
         });
-        if let Err(Failure { code: Code::OtherCluster | Code::NotServed, text }) = &result {
+        if let Err(Failure {
+            code: code @ (Code::OtherCluster | Code::NotServed | Code::NoSuchGroup),
+            text,
+        }) = &result
+        {
+            attempts.met_starting_server |= *code == Code::NotServed;
             attempts.reason.get_or_insert_with(|| text.clone());
         }
         match &result {
@@ -422,6 +458,8 @@ impl Link {
 /// A server's answer, and the token that covers it.
 pub(super) struct Answer {
     pub(super) bytes: Bytes,
+    /// From a node in this process, this can take the place of `bytes`.
+    pub(super) response: Option<Slot>,
     pub(super) token: ReadToken,
     pub(super) server: NodeId,
 }
@@ -444,7 +482,7 @@ impl Drop for Silence<'_> {
     }
 }
 
-const PAUSE_MIN: Duration = Duration::from_millis(5);
+pub(super) const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 const SILENCE_MIN: Duration = Duration::from_millis(20);
 const LEADER_INTERVAL: Duration = Duration::from_millis(500);

@@ -96,8 +96,9 @@ impl Link {
             }
             _ => drop(self.polls.follower().node.take_if(|follower| *follower == node)),
         }
-        let answer =
-            reply.and_then(|Reply { result, token, .. }| Ok(Answer { bytes: result?, token, server: node }));
+        let answer = reply.and_then(|Reply { result, token, .. }| {
+            Ok(Answer { bytes: result?, response: None, token, server: node })
+        });
         answer.map_err(|failure| Failure { code: Code::Elsewhere, ..failure })
     }
 

@@ -125,9 +125,15 @@ pub(super) enum Code {
     OtherCluster,
     /// Not done. The server's cluster was restored or recovered from the expected one, which may still run.
     Successor,
-    /// Not done. The node has no server for the group. The client concludes this, and no reply has it.
+    /// Not done. The node has no server for the group, but may be starting one. The client concludes this, and no reply has it.
     NotServed,
+    /// Like `NotServed`, from a node that has said [`NO_SUCH_GROUP`].
+    NoSuchGroup,
 }
+
+/// Starts the text of an `Unsupported` status from a node that serves other groups, and does not expect to serve this one.
+/// It is part of the protocol. Earlier releases only show it.
+pub(super) const NO_SUCH_GROUP: &str = "it has no such group, and ";
 
 impl Code {
     const ALL: [Self; 16] = [
@@ -153,8 +159,18 @@ impl Code {
     pub(super) fn leaves_server(self) -> bool {
         matches!(
             self,
-            Self::Elsewhere | Self::OtherCluster | Self::Successor | Self::NotServed | Self::InDoubt
+            Self::Elsewhere
+                | Self::OtherCluster
+                | Self::Successor
+                | Self::NotServed
+                | Self::NoSuchGroup
+                | Self::InDoubt
         )
+    }
+
+    /// Whether the client tries again.
+    pub(super) fn is_transient(self) -> bool {
+        self.leaves_server() || self == Self::Busy
     }
 
     /// Drops the text's statement of the outcome, which the client's error makes for all attempts together.

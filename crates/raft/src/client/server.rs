@@ -6,7 +6,7 @@ mod backup;
 mod calls;
 mod handle;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
 
@@ -16,7 +16,9 @@ use quorate_transport::{Access, Body, Incoming, Lane, Status, StatusCode, Transp
 
 use self::application::Application;
 pub(super) use self::calls::Responder;
-use super::protocol::{CLIENT_PROTOCOL, Code, Expected, FEED_PROTOCOL, Failure, REPLY_HEAD_BYTES, Request};
+use super::protocol::{
+    CLIENT_PROTOCOL, Code, Expected, FEED_PROTOCOL, Failure, NO_SUCH_GROUP, REPLY_HEAD_BYTES, Request,
+};
 use super::{ServerConfig, Service};
 use crate::node::{AnyNode, Node};
 use crate::types::error::StartError;
@@ -59,9 +61,23 @@ impl Caller {
 /// The registrations on one transport.
 struct Shared {
     groups: Groups,
-    /// What a client of an unknown group is told.
-    names: Arc<Mutex<String>>,
+    names: Arc<Mutex<Names>>,
     networks: [Network; 2],
+}
+
+/// What a client of an unknown group is told.
+struct Names {
+    text: String,
+    /// The groups that the node may still start.
+    expected: BTreeSet<u64>,
+}
+
+impl Names {
+    fn refusal(&self, group: u64, serves_any: bool) -> Status {
+        let is_final = serves_any && !self.expected.contains(&group);
+        let prefix = if is_final { NO_SUCH_GROUP } else { "" };
+        Status::new(StatusCode::Unsupported, format!("{prefix}{}", self.text))
+    }
 }
 
 type Groups = Arc<RwLock<BTreeMap<u64, Arc<Served>>>>;
@@ -164,7 +180,12 @@ impl ServiceNames {
 
     /// Sets the clause that such a client's error has.
     pub fn set(&self, text: String) {
-        *self.0.names.lock().unwrap_or_else(PoisonError::into_inner) = text;
+        self.0.names.lock().unwrap_or_else(PoisonError::into_inner).text = text;
+    }
+
+    /// Has the clients of these groups keep trying, because the node may still start them.
+    pub fn expect(&self, groups: impl IntoIterator<Item = u64>) {
+        self.0.names.lock().unwrap_or_else(PoisonError::into_inner).expected.extend(groups);
     }
 }
 
@@ -185,11 +206,12 @@ impl Shared {
             return Ok(shared);
         }
         let groups = Groups::default();
-        let names = Arc::new(Mutex::new("it serves other groups".to_owned()));
+        let names = Names { text: "it serves other groups".to_owned(), expected: BTreeSet::new() };
+        let names = Arc::new(Mutex::new(names));
         let serve = |protocol| {
             let names = Arc::clone(&names);
             let (notified, called) = (Arc::clone(&groups), Arc::clone(&groups));
-            Network::serve_clients(
+            Network::serve_clients_without_tasks(
                 Arc::clone(&transport),
                 protocol,
                 move |from, message| {
@@ -200,10 +222,11 @@ impl Shared {
                 },
                 move |from, call| {
                     let (bytes, lane) = (call.body.len(), call.lane);
+                    let group = call.channel;
                     let (served, caller, request) = decode(&called, from.node, call)?;
                     let served = served.ok_or_else(|| {
-                        let names = names.lock().unwrap_or_else(PoisonError::into_inner);
-                        Status::new(StatusCode::Unsupported, names.clone())
+                        let serves_any = !called.read().unwrap_or_else(PoisonError::into_inner).is_empty();
+                        names.lock().unwrap_or_else(PoisonError::into_inner).refusal(group, serves_any)
                     });
                     Ok::<_, WireError>(answer(served, caller, request, bytes, lane))
                 },

@@ -53,11 +53,14 @@ struct State {
     /// The search in progress, and its number.
     search: Option<WeakShared<BoxFuture<'static, Found>>>,
     searches: u64,
+    /// Why most servers did not accept the credential in the last search, if none did.
+    refusal: Option<String>,
 }
 
 impl State {
     fn choose(&mut self, node: NodeId, address: Option<String>) -> Choice {
         (self.turn, self.chosen) = (self.turn + 1, Some(Instant::now()));
+        self.refusal = None;
         self.address = address.or_else(|| self.members.get(&node).cloned());
         *self.current.insert(Choice { node, turn: self.turn })
     }
@@ -152,10 +155,11 @@ impl Servers {
                     None => self.search(&mut state),
                 }
             };
-            let Found { resolved, server } = search.await;
+            let Found { resolved, server, refusal } = search.await;
             let mut state = self.lock();
             if state.searches == number && state.search.take().is_some() {
                 state.resolved = resolved;
+                state.refusal = refusal;
                 if let (Ok((node, address)), None) = (&server, state.current) {
                     return Ok(state.choose(*node, Some(address.clone())));
                 }
@@ -165,6 +169,12 @@ impl Servers {
         let node = self.next_listed();
         let mut state = self.lock();
         Ok(state.current.unwrap_or_else(|| state.choose(node, None)))
+    }
+
+    /// Why the servers refuse this client's credential, if the last search found none that accepts it and most of them refused.
+    #[doc(hidden)]
+    pub fn refusal(&self) -> Option<String> {
+        self.lock().refusal.clone()
     }
 
     /// What [`current`](Self::current) returns if it need not search.

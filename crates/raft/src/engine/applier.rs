@@ -19,6 +19,8 @@ mod slot;
 use std::{fmt, io};
 
 pub(crate) use self::any::AnyApplier;
+#[cfg(feature = "driver")]
+pub(crate) use self::any::History;
 use self::machine::Machine;
 #[cfg(feature = "driver")]
 pub(crate) use self::poison::{panic_text, recorded_poison};
@@ -136,7 +138,7 @@ impl<S: StateMachine> Applier<S> {
     ///
     /// [`ApplyError::StateMachine`] if the state machine fails.
     pub fn sync(&mut self) -> Result<EngineInput, ApplyError> {
-        self.as_any().sync()
+        self.as_any().start_flush()?.wait()
     }
 
     /// Carries out [`EngineOutput::Digest`](super::EngineOutput::Digest), and returns the input that reports it.

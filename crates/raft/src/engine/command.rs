@@ -78,6 +78,14 @@ impl EncodedCommand {
         Ok((Self { bytes, growth: 0, conditions }, decoded))
     }
 
+    /// Takes a command that has one encoding, and needs this application version.
+    #[cfg(all(feature = "driver", feature = "typed"))]
+    pub(crate) fn requiring(bytes: Bytes, application: u32, status: impl Fn() -> Status) -> Self {
+        let is_conditional = application > 0 && application > status().application_version;
+        let conditions = is_conditional.then(|| Box::new(Conditions { application, fallback: None }));
+        Self { bytes, growth: 0, conditions }
+    }
+
     /// Makes the command part of a proposal, such as [`Proposal::Command`].
     #[must_use]
     pub fn wrap(mut self, proposal: impl Fn(Bytes) -> Proposal) -> Self {

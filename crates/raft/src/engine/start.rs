@@ -125,6 +125,7 @@ impl Engine {
         applier: &mut AnyApplier,
         storage: &dyn Storage,
     ) -> Result<Snapshots, Misconfiguration> {
+        let database_bytes = applier.size_bytes();
         let facts = &applier.state.facts;
         let (state, files) = (&mut self.state, storage.snapshot_files());
         state.attachment = Attachment {
@@ -132,6 +133,7 @@ impl Engine {
             replaying: Some(state.log.last()).filter(|end| *end > 0),
             has_snapshot_files: files.is_some(),
             is_on_disk: facts.is_on_disk,
+            database_bytes,
             has_digest: applier.state.has_digest,
             has_type_layout: facts.type_layout.is_some(),
             is_bincode: facts.is_bincode,

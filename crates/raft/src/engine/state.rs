@@ -84,6 +84,8 @@ pub(super) struct Attachment {
     pub(super) replaying: Option<Index>,
     pub(super) has_snapshot_files: bool,
     pub(super) is_on_disk: bool,
+    /// The size that a state machine on disk reported at its last flush.
+    pub(super) database_bytes: Option<u64>,
     pub(super) has_digest: bool,
     /// Whether the tags of digests tell the state's types apart.
     pub(super) has_type_layout: bool,

@@ -62,8 +62,11 @@ pub(crate) enum Completion {
         data: Bytes,
         bytes: u64,
     },
-    /// The state machine's database is durable up to this entry.
-    Synced(EntryId),
+    /// The state machine's database is durable up to `last`.
+    Synced {
+        last: EntryId,
+        size_bytes: Option<u64>,
+    },
     /// The stored snapshot has no data to send, because the database stands in for it.
     NoData,
     /// This many bytes of the leader's snapshot are durable.

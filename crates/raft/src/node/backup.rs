@@ -6,7 +6,7 @@ use quorate_driver::Error as DriverError;
 use tokio::sync::oneshot;
 
 use super::{AnyNode, Node};
-use crate::engine::SnapshotView;
+use crate::engine::{History, SnapshotView};
 use crate::node::driver::Request;
 use crate::node::recovery::{Backup, BackupError, is_service_name, write_named_file};
 use crate::node::stop::{StopReason, guarded};
@@ -42,7 +42,18 @@ impl<S: StateMachine> Node<S> {
     /// [`BackupError`]. No file is overwritten, and the node runs on.
     pub async fn backup_to(&self, path: impl AsRef<Path>) -> Result<EntryId, BackupError> {
         let path = path.as_ref().to_owned();
-        self.any.backup_to(path).await
+        self.any.backup_to(path, History::Included).await
+    }
+
+    /// Like [`backup_to`](Node::backup_to), but a store of `quorate-kv` leaves out its history of changes. After a restore,
+    /// earlier revisions count as compacted. For any other state machine, both calls write the same backup.
+    ///
+    /// # Errors
+    ///
+    /// As for [`backup_to`](Node::backup_to).
+    pub async fn backup_without_history_to(&self, path: impl AsRef<Path>) -> Result<EntryId, BackupError> {
+        let path = path.as_ref().to_owned();
+        self.any.backup_to(path, History::Omitted).await
     }
 
     /// Takes a backup that holds every command acknowledged before the call. Call it on any member.
@@ -73,7 +84,7 @@ impl<S: StateMachine> Node<S> {
 impl AnyNode {
     async fn backup(&self) -> Result<Backup, ReadError> {
         let service = self.service();
-        let taken = self.with_view(|lineage, view, _| {
+        let taken = self.with_view(History::Included, |lineage, view, _| {
             let data =
                 view.writer.into_bytes().map_err(|error| BackupError::Unencodable(error.to_string()))?;
             Ok(Backup { last: view.last, lineage, service, data })
@@ -87,9 +98,9 @@ impl AnyNode {
         })
     }
 
-    async fn backup_to(&self, path: PathBuf) -> Result<EntryId, BackupError> {
+    async fn backup_to(&self, path: PathBuf, history: History) -> Result<EntryId, BackupError> {
         let service = self.service();
-        self.with_view(move |lineage, view, is_wanted| {
+        self.with_view(history, move |lineage, view, is_wanted| {
             write_named_file(&path, &lineage, service.as_deref(), view, is_wanted)
         })
         .await
@@ -103,6 +114,7 @@ impl AnyNode {
     /// the node still runs.
     pub(crate) async fn with_view<T: Send + 'static>(
         &self,
+        history: History,
         write: impl FnOnce(Vec<Instance>, SnapshotView, &dyn Fn() -> bool) -> Result<T, BackupError>
         + Send
         + 'static,
@@ -117,7 +129,7 @@ impl AnyNode {
                 drop(permit);
                 drop(reply.send(written.unwrap_or_else(|reason| Err(unencodable(reason)))));
             };
-            Request::Backup(Box::new(job))
+            Request::Backup(history, Box::new(job))
         };
         self.driver.call(request).await.map_err(|error| match error {
             DriverError::Full { .. } => ReadError::Overloaded,

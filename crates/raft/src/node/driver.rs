@@ -134,7 +134,8 @@ pub(crate) fn start(
         inbox: builder.inbox().clone(),
         snapshots: snapshots.clone(),
         writers: JoinSet::new(),
-        on_thread: config.apply_on_thread || applier.is_on_disk(),
+        flushed: None,
+        on_thread: config.apply_on_thread,
         inline: !config.snapshot_on_thread
             && !config.apply_on_thread
             && (!applier.is_on_disk() || simulation::is_active()),
@@ -204,7 +205,7 @@ impl Host for RaftHost {
                 cx.handle(EngineInput::Read { id, level });
             }
             Request::Local(job) if cx.core().is_quarantined() => job(Err(ReadError::Quarantined)),
-            Request::Backup(job) if cx.core().is_quarantined() => {
+            Request::Backup(_, job) if cx.core().is_quarantined() => {
                 job(Vec::new(), Err(StopReason::StateMachine("it is quarantined".to_owned())))
             }
             Request::Local(job) => self.ask(Job::Read(job, cx.now() + self.read_timeout)),
@@ -224,7 +225,7 @@ impl Host for RaftHost {
             }
             #[cfg(feature = "typed")]
             Request::StampedTerm(reply) => self.ask(Job::StampedTerm(reply)),
-            Request::Backup(job) => self.ask(Job::Backup(cx.core().lineage(), job)),
+            Request::Backup(history, job) => self.ask(Job::Backup(cx.core().lineage(), history, job)),
             Request::Seed(SeedRequest::Own(task)) => self.seeding = Some(task),
             Request::Seed(SeedRequest::Overview(reply)) => drop(reply.send(cx.core().overview())),
             Request::Seed(SeedRequest::Form(formation)) => cx.core_mut().form(formation),

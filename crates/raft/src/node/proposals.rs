@@ -116,6 +116,20 @@ pub(crate) fn prepare<S: StateMachine>(
     Ok(Prepared { command: encoded, slot: Slot::new::<S::Command, S::Response>(decoded) })
 }
 
+/// Like [`prepare`], for a command whose `bytes` need no check beyond having decoded.
+///
+/// `bytes` may be a slice of a transport's buffer. The log does not retain that, because a stamp makes a copy.
+#[cfg(feature = "typed")]
+pub(crate) fn prepare_canonical<S: StateMachine>(
+    node: &AnyNode,
+    command: &S::Command,
+    bytes: bytes::Bytes,
+) -> Prepared {
+    debug_assert!(node.uses_time);
+    let command = EncodedCommand::requiring(bytes, S::required_version(command), || node.status());
+    Prepared { command, slot: Slot::new::<S::Command, S::Response>(None) }
+}
+
 /// The response in a slot that an `S` has filled.
 pub(crate) fn response<S: StateMachine>(slot: Slot) -> S::Response {
     slot.into_response::<S::Command, S::Response>()

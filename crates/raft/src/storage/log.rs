@@ -202,6 +202,18 @@ impl<D: Disk> Log<D> {
         Ok(Self::on(Arc::new(Shared::new(Device::new(wal, Some(healer)), concurrent)), limits, 0))
     }
 
+    /// Lets the log's files follow its size. A small log then takes about 30 MiB of disk instead of 256 MiB.
+    ///
+    /// The files start at 4 MiB and grow with the log, up to the configured `segment_bytes`. Call it after each opening. It blocks.
+    ///
+    /// # Errors
+    ///
+    /// [`StorageError`] if the log cannot be written.
+    pub fn with_growing_segments(self) -> Result<Self, StorageError> {
+        self.shared.device.grow_segments_on_demand()?;
+        Ok(self)
+    }
+
     /// Returns the storage of another group on the same log. Keep only one for each group, because two would
     /// not see each other's writes. While a node runs on one, the others give [`StorageError::Unavailable`].
     ///

@@ -193,6 +193,10 @@ pub struct Config {
     pub snapshot_keep_entries: u64,
     /// The most bytes of those entries. The default, `None`, is 2 KiB for each of `snapshot_keep_entries`, and at least
     /// 16 MiB. Entries that were applied before a restart count only by number, until this many bytes follow them.
+    ///
+    /// The default also lets the log follow a small state on disk that [reports its size](crate::DiskStateMachine::size_bytes). The
+    /// node then compacts after that many bytes, or 4 MiB if that is more. It keeps the entries since the compaction before, and
+    /// on a leader those that a member lacks, up to the limits above.
     #[doc(alias = "log retention")]
     pub snapshot_keep_bytes: Option<u64>,
     /// The size in bytes of the files in which a large snapshot is stored. An interrupted download resumes after the

@@ -103,7 +103,7 @@ pub enum ProposeError {
     /// Not committed: the command [needs a version](crate::StateMachine::required_version) that some member lacks.
     #[error(
         "not committed: the command needs application version {required}, but the cluster has {current}; upgrade or \
-         remove the older members, which `Node::members` shows, and check that none sets `format_revision` to 0"
+         remove the older members, which `Node::members` and `quorate-admin members` show, and check that none sets `format_revision` to 0"
     )]
     #[non_exhaustive]
     VersionRequired {

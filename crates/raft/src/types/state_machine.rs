@@ -4,6 +4,7 @@ mod checkpoint;
 mod codec;
 mod context;
 mod deadlines;
+mod flush;
 pub(crate) mod interceptor;
 pub(crate) mod ledger;
 mod on_disk;
@@ -24,6 +25,7 @@ pub use self::checkpoint::Checkpoint;
 pub use self::codec::ResponseCodec;
 pub use self::context::ApplyContext;
 pub(crate) use self::context::{APPLYING, nanos, unix_nanos};
+pub use self::flush::Flush;
 pub use self::on_disk::{DiskStateMachine, OnDisk};
 pub use self::query_context::QueryContext;
 #[cfg(feature = "typed")]
@@ -209,6 +211,12 @@ pub trait StateMachine: Send + Sync + 'static {
         None
     }
 
+    /// A view for a backup, without the history of changes. Overridden by `quorate-kv` only.
+    #[doc(hidden)]
+    fn snapshot_without_history(&self) -> Option<io::Result<SnapshotWriter>> {
+        None
+    }
+
     /// Overridden by [`OnDisk`] only.
     #[doc(hidden)]
     fn as_disk(
@@ -280,6 +288,11 @@ pub trait Command: Send + Sized + 'static {
     /// Whether `apply` keeps no slice of a command. It is then decoded with [`decode`](Command::decode), without a copy.
     #[doc(hidden)]
     const IS_SHORT_LIVED: bool = false;
+
+    /// Whether commands and responses decode to exactly what was encoded. A server then logs a client's bytes without encoding the
+    /// command again, and a client in the same process gets the response itself. The state machine must use time.
+    #[doc(hidden)]
+    const IS_CANONICAL: bool = false;
 }
 
 impl Command for Bytes {

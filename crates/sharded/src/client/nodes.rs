@@ -46,6 +46,11 @@ impl Nodes {
         answer.inspect_err(|_| seeds.failed(choice)).map_err(|error| Error::Unavailable(error.to_string()))
     }
 
+    /// Why the nodes refuse this client's credential, if they do.
+    pub(super) fn refusal(&self) -> Option<String> {
+        self.peers.seeds.as_ref()?.refusal()
+    }
+
     fn next(&self) -> Option<NodeId> {
         let mut known = lock(&self.known);
         let node = known.pop_front()?;

@@ -33,6 +33,8 @@ pub(in crate::client) enum AdminRequest {
     CommitVersion(u32),
     /// For the member whose state is kept. Answered with the member list.
     KeepReplica,
+    /// Answered as `StartBackup` is.
+    StartBackupWithoutHistory,
 }
 
 impl AdminRequest {

@@ -13,7 +13,7 @@ use super::backup::Downloads;
 use super::calls::ready;
 use crate::client::admin::messages::{AdminRequest, Health, MemberList, encode};
 use crate::client::protocol::{Code, Failure};
-use crate::engine::RoleKind;
+use crate::engine::{History, RoleKind};
 use crate::node::AnyNode;
 use crate::types::error::AdminError;
 
@@ -65,12 +65,15 @@ impl Administration {
                 let answer = node.reserve_stop(Duration::from_millis(millis)).await;
                 encode(&answer.as_ref().err().map(|why| why.reason()))
             }
-            AdminRequest::StartBackup => {
-                let (download, last) = self.downloads.start(node).await?;
-                encode(&(download, last.term, last.index))
-            }
+            AdminRequest::StartBackup => self.start_backup(node, History::Included).await,
+            AdminRequest::StartBackupWithoutHistory => self.start_backup(node, History::Omitted).await,
             AdminRequest::BackupChunk { download } => self.downloads.next(download).await,
         }
+    }
+
+    async fn start_backup(&self, node: &AnyNode, history: History) -> Result<Bytes, Failure> {
+        let (download, last) = self.downloads.start(node, history).await?;
+        encode(&(download, last.term, last.index))
     }
 }
 

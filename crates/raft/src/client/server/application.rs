@@ -12,7 +12,7 @@ use crate::engine::Slot;
 use crate::engine::command::decode;
 use crate::node::{self, AnyNode, Prepared};
 use crate::types::error::ProposeError;
-use crate::types::state_machine::{CommandError, QueryContext};
+use crate::types::state_machine::{Command, CommandError, QueryContext};
 use crate::types::typed;
 
 /// The codecs and the query method of one [`Service`].
@@ -21,11 +21,18 @@ pub(super) struct Application {
     pub(super) prepare: fn(&AnyNode, Caller, &Bytes) -> Result<Prepared, Failure>,
     pub(super) encode_response: fn(Slot) -> Result<Bytes, CommandError>,
     pub(super) query: fn(&dyn Any, &[u8], &QueryContext) -> Result<Bytes, Failure>,
+    /// Whether a client in this process may take a response as it is, because encoding would not change it.
+    pub(super) is_canonical: bool,
 }
 
 impl Application {
     pub(super) fn of<S: Service>() -> Self {
-        Self { prepare: prepare::<S>, encode_response: encode_response::<S>, query: query::<S> }
+        Self {
+            prepare: prepare::<S>,
+            encode_response: encode_response::<S>,
+            query: query::<S>,
+            is_canonical: S::Command::IS_CANONICAL,
+        }
     }
 }
 
@@ -35,6 +42,10 @@ fn prepare<S: Service>(node: &AnyNode, caller: Caller, bytes: &Bytes) -> Result<
     if S::is_administrative(&command) {
         caller.require(Access::Administer)?;
     }
+    if S::Command::IS_CANONICAL {
+        return Ok(node::prepare_canonical::<S>(node, &command, bytes.clone()));
+    }
+    // Encoding it here fills in serde's defaults once for all replicas.
     Ok(node::prepare::<S>(node, command, Some(bytes))?)
 }
 

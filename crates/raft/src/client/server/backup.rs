@@ -9,6 +9,7 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 
 use crate::client::protocol::{Code, Failure};
+use crate::engine::History;
 use crate::node::AnyNode;
 use crate::node::recovery::{Backup, BackupError};
 use crate::node::stop::guarded;
@@ -22,7 +23,7 @@ pub(super) struct Downloads(Mutex<(u64, Weak<SyncSender<Wanted>>)>);
 type Wanted = oneshot::Sender<Result<Bytes, String>>;
 
 impl Downloads {
-    pub(super) async fn start(&self, node: &AnyNode) -> Result<(u64, EntryId), Failure> {
+    pub(super) async fn start(&self, node: &AnyNode, history: History) -> Result<(u64, EntryId), Failure> {
         let (sender, calls) = sync_channel(1);
         let running = Arc::new(sender);
         let download = match &mut *self.lock() {
@@ -34,7 +35,7 @@ impl Downloads {
                 *download
             }
         };
-        let taken = node.with_view(|lineage, view, _| Ok((lineage, view))).await;
+        let taken = node.with_view(history, |lineage, view, _| Ok((lineage, view))).await;
         let (lineage, view) = taken.map_err(|error| match error {
             BackupError::Read(error) => error.into(),
             error => Code::Refused.because(error),

@@ -20,7 +20,7 @@ use crate::client::feed::streams::Filter;
 use crate::client::polls::POLL_WAIT;
 use crate::client::protocol::{self, Code, Failure, OpenedSession, Reply, Request};
 use crate::engine::status::Availability;
-use crate::engine::{ReadLevel, Status, panic_text};
+use crate::engine::{ReadLevel, Slot, Status, panic_text};
 use crate::node::AnyNode;
 use crate::types::error::{ProposeError, ReadError};
 use crate::types::read_token::ReadToken;
@@ -33,6 +33,12 @@ pub(in crate::client) struct Responder {
     /// `None` if the server allows only administration.
     application: Option<Application>,
     administration: Option<Administration>,
+}
+
+/// The answer of a read, and the index of the state that it has read.
+pub(in crate::client) struct Seen<R> {
+    pub(in crate::client) answer: R,
+    pub(in crate::client) applied: u64,
 }
 
 impl Responder {
@@ -83,23 +89,18 @@ impl Responder {
             Box::pin(node.check_lineage(expected)).await?;
         }
         caller.require(request.access())?;
-        let application = || {
-            self.application
-                .as_ref()
-                .ok_or_else(|| Code::Refused.because("this server allows only administration"))
-        };
         match request {
             Request::Route => messages::encode(&MemberList::from(node.local_members().await?)),
             // The rarer futures are boxed, to keep that of a command or a query small.
             Request::Admin(request) => Box::pin(self.administer(caller, request)).await,
             Request::Open => {
-                application()?;
+                self.application()?;
                 ready(node).await?;
                 let id = Box::pin(node.open_session(SessionId::EVICTABLE)).await?;
                 Ok(OpenedSession { id, timeout: node.session_timeout() }.encode())
             }
             Request::Close(sessions) => {
-                application()?;
+                self.application()?;
                 try_join_all(
                     sessions.into_iter().take(CLOSED_MAX).map(|session| node.close_session(session)),
                 )
@@ -107,30 +108,19 @@ impl Responder {
                 Ok(Bytes::new())
             }
             Request::Propose { once, version, command, .. } => {
-                self.propose(application()?, caller, once, version, command).await
+                let slot = self.propose(caller, once, version, command).await?;
+                (self.application()?.encode_response)(slot)
+                    .map_err(|error| Code::ResponseLost.because(error.0))
             }
             Request::Query { consistency, token, query } => {
-                let (answer, feed) = (application()?.query, Arc::clone(node.feed()));
-                let read = move |state: &dyn Any, context: &QueryContext| {
-                    (catch_unwind(AssertUnwindSafe(|| answer(state, &query, context))), feed.applied())
-                };
-                if !answers_without_leader(node, consistency) {
-                    ready(node).await?;
-                }
-                let level = match consistency {
-                    Consistency::Linearizable => Some(ReadLevel::Linearizable),
-                    Consistency::Lease => Some(ReadLevel::Lease),
-                    Consistency::Sequential => Some(ReadLevel::Sequential(token)),
-                    Consistency::Local => None,
-                };
-                let (answer, applied) = node.read_with_context(level, read).await?;
-                *position = Some(applied);
-                answer.map_err(|panic| {
-                    Code::Refused.because(format!("the query panicked: {}", panic_text(&*panic)))
-                })?
+                let answer = self.application()?.query;
+                let read = move |state: &dyn Any, context: &QueryContext| answer(state, &query, context);
+                let seen = self.read(consistency, token, read).await?;
+                *position = Some(seen.applied);
+                seen.answer
             }
             Request::Poll { cursor, filter, log, wait } => {
-                application()?;
+                self.application()?;
                 // A node that is cut off would leave its subscribers waiting while the others commit. One that has
                 // stopped still delivers what it has applied.
                 if !node.is_stopping() {
@@ -159,14 +149,55 @@ impl Responder {
         }
     }
 
-    async fn propose(
+    fn application(&self) -> Result<&Application, Failure> {
+        self.application
+            .as_ref()
+            .ok_or_else(|| Code::Refused.because("this server allows only administration"))
+    }
+
+    /// Whether a client in this process may call [`propose`](Self::propose), and so skip the encoding of the response.
+    pub(in crate::client) fn is_canonical(&self) -> bool {
+        self.application.as_ref().is_some_and(|application| application.is_canonical)
+    }
+
+    pub(in crate::client) fn read_token(&self) -> ReadToken {
+        self.node.read_token()
+    }
+
+    /// Runs `read` on the state machine. `token` counts only for a sequential read.
+    pub(in crate::client) async fn read<R: Send + 'static>(
         &self,
-        application: &Application,
+        consistency: Consistency,
+        token: ReadToken,
+        read: impl FnOnce(&dyn Any, &QueryContext) -> R + Clone + Send + 'static,
+    ) -> Result<Seen<R>, Failure> {
+        let feed = Arc::clone(self.node.feed());
+        let read = move |state: &dyn Any, context: &QueryContext| {
+            let answer = catch_unwind(AssertUnwindSafe(|| read(state, context)));
+            answer.map(|answer| Seen { answer, applied: feed.applied() })
+        };
+        if !answers_without_leader(&self.node, consistency) {
+            ready(&self.node).await?;
+        }
+        let level = match consistency {
+            Consistency::Linearizable => Some(ReadLevel::Linearizable),
+            Consistency::Lease => Some(ReadLevel::Lease),
+            Consistency::Sequential => Some(ReadLevel::Sequential(token)),
+            Consistency::Local => None,
+        };
+        let seen = self.node.read_with_context(level, read).await?;
+        seen.map_err(|panic| Code::Refused.because(format!("the query panicked: {}", panic_text(&*panic))))
+    }
+
+    /// Returns the slot with the command's response.
+    pub(in crate::client) async fn propose(
+        &self,
         caller: Caller,
         once: Option<(SessionId, u64)>,
         required: u32,
         bytes: Bytes,
-    ) -> Result<Bytes, Failure> {
+    ) -> Result<Slot, Failure> {
+        let application = self.application()?;
         // An older server would not decode such a command, or would drop its new fields.
         let current = ready(&self.node).await?.application_version;
         if required > current {
@@ -175,8 +206,7 @@ impl Responder {
         let prepared = (application.prepare)(&self.node, caller, &bytes)?;
         // A slice keeps the transport's whole buffer.
         drop(bytes);
-        let slot = self.node.propose(prepared, once).await?;
-        (application.encode_response)(slot).map_err(|error| Code::ResponseLost.because(error.0))
+        Ok(self.node.propose(prepared, once).await?)
     }
 }
 

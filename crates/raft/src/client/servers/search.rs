@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use quorate_core::NodeId;
-use quorate_transport::{AddressError, Transport};
+use quorate_transport::{AddressError, Refusal, Transport};
 use tokio::time::timeout;
 
 pub(super) struct Search {
@@ -26,6 +26,8 @@ pub(super) struct Search {
 pub(super) struct Found {
     pub(super) resolved: Vec<String>,
     pub(super) server: Result<(NodeId, String), Arc<AddressError>>,
+    /// Set if there is no server, and more than half of the addresses have refused the credential.
+    pub(super) refusal: Option<String>,
 }
 
 impl Search {
@@ -44,7 +46,13 @@ impl Search {
         let next = previous.map(|previous| addresses.partition_point(|address| *address <= previous));
         let start = start(&*transport, addresses.len(), next);
         addresses.rotate_left(start);
-        Found { resolved, server: dial(&*transport, addresses, failure).await.map_err(Arc::new) }
+        let count = addresses.len();
+        let mut refusals = Vec::new();
+        let server = dial(&*transport, addresses, failure, &mut refusals).await.map_err(Arc::new);
+        // A few refusals may come from addresses that another deployment has taken over during an outage.
+        let is_refused = server.is_err() && 2 * refusals.len() > count;
+        let refusal = if is_refused { refusals.pop() } else { None };
+        Found { resolved, server, refusal }
     }
 }
 
@@ -67,11 +75,12 @@ pub(super) async fn resolve(
     (Vec::from_iter(addresses), failure)
 }
 
-/// Dials in order. An attempt that is slow continues beside the next.
+/// Dials in order. An attempt that is slow continues beside the next. Each failed authentication is added to `refusals`.
 async fn dial(
     transport: &dyn Transport,
     addresses: Vec<String>,
     mut failure: Option<AddressError>,
+    refusals: &mut Vec<String>,
 ) -> Result<(NodeId, String), AddressError> {
     let (mut addresses, mut attempts) = (addresses.into_iter(), FuturesUnordered::new());
     loop {
@@ -80,7 +89,11 @@ async fn dial(
                 .next()
                 .map(|address| async { transport.dial(&address).await.map(|node| (node, address)) }),
         );
-        match timeout(STAGGER, attempts.next()).await {
+        let ended = timeout(STAGGER, attempts.next()).await;
+        if let Ok(Some(Err(error @ AddressError::Refused { refusal: Refusal::Untrusted(_), .. }))) = &ended {
+            refusals.push(error.to_string());
+        }
+        match ended {
             Ok(Some(Ok(server))) => return Ok(server),
             // A refusal, such as a wrong secret, says the most.
             Ok(Some(Err(_))) if matches!(failure, Some(AddressError::Refused { .. })) => {}

@@ -20,12 +20,34 @@ use crate::storage::SnapshotFiles;
 use crate::types::entry::EntryId;
 #[cfg(feature = "driver")]
 use crate::types::identity::Identity;
-use crate::types::state_machine::{Checkpoint, RestoreError};
+use crate::types::state_machine::{Checkpoint, Flush, RestoreError};
 
 /// An [`Applier`](super::Applier) of any state machine. A reference to one with a concrete `M` coerces to this type.
 pub(crate) struct AnyApplier<M: ?Sized = dyn AnyMachine> {
     pub(crate) state: ApplyState,
     pub(super) machine: M,
+}
+
+/// A flush of the database, and the input that tells the engine once that has finished.
+pub(crate) struct Flushing {
+    pub(crate) flush: Flush,
+    report: EngineInput,
+}
+
+impl Flushing {
+    /// Blocks until the database is durable.
+    pub(crate) fn wait(self) -> Result<EngineInput, ApplyError> {
+        self.flush.wait().map_err(ApplyError::database)?;
+        Ok(self.report)
+    }
+}
+
+/// Whether a view has the state machine's history of changes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum History {
+    Included,
+    #[cfg_attr(not(feature = "driver"), allow(dead_code))]
+    Omitted,
 }
 
 impl AnyApplier {
@@ -53,12 +75,17 @@ impl AnyApplier {
         self.state.checkpoint.bind(store)
     }
 
-    pub(crate) fn sync(&mut self) -> Result<EngineInput, ApplyError> {
-        self.commit_durably()?;
-        Ok(EngineInput::Snapshot(SnapshotDone(Completion::Synced(self.applied()))))
+    pub(crate) fn size_bytes(&mut self) -> Option<u64> {
+        self.machine.size_bytes()
     }
 
-    pub(super) fn commit_durably(&mut self) -> Result<(), ApplyError> {
+    pub(crate) fn start_flush(&mut self) -> Result<Flushing, ApplyError> {
+        let flush = self.state.start_flush(&mut self.machine)?;
+        let synced = Completion::Synced { last: self.applied(), size_bytes: self.size_bytes() };
+        Ok(Flushing { flush, report: EngineInput::Snapshot(SnapshotDone(synced)) })
+    }
+
+    pub(crate) fn commit_durably(&mut self) -> Result<(), ApplyError> {
         self.state.commit(&mut self.machine, true)
     }
 
@@ -70,10 +97,19 @@ impl AnyApplier {
     }
 
     pub(crate) fn view(&mut self) -> Result<SnapshotView, ApplyError> {
+        self.view_with(History::Included)
+    }
+
+    pub(crate) fn view_with(&mut self, history: History) -> Result<SnapshotView, ApplyError> {
         let format_2 = self.state.instance().is_some();
         let ledger = &mut self.state.checkpoint.ledger;
         self.state.session_file.load(ledger)?;
-        let state = self.machine.snapshot(ledger.application.is_some()).map_err(ApplyError::database)?;
+        let smaller = match history {
+            History::Included => None,
+            History::Omitted => self.machine.snapshot_without_history(),
+        };
+        let state = smaller.unwrap_or_else(|| self.machine.snapshot(ledger.application.is_some()));
+        let state = state.map_err(ApplyError::database)?;
         let writer = if format_2 { framing::frame(ledger.clone(), state) } else { state };
         Ok(SnapshotView { last: self.applied(), format_2, writer })
     }
@@ -157,6 +193,15 @@ impl AnyApplier {
         }
         let types = facts.type_layout.unwrap_or(0) ^ self.machine.command_layout().rotate_left(32);
         Some(((types as u32).wrapping_add(facts.application_version) % (Identity::ANY_PROGRAM - 1)) + 1)
+    }
+
+    pub(crate) fn commit(&mut self) -> Result<(), ApplyError> {
+        self.state.commit(&mut self.machine, false)
+    }
+
+    /// Whether the next apply or read may wait for a disk.
+    pub(crate) fn may_block(&mut self) -> bool {
+        self.is_on_disk() && self.machine.may_block()
     }
 
     pub(crate) fn scrub(&mut self, bytes: usize) -> Result<bool, ApplyError> {

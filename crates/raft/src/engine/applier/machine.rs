@@ -20,7 +20,7 @@ use crate::types::entry::Index;
 use crate::types::state_machine::interceptor::Interceptor;
 use crate::types::state_machine::ledger::Ledger;
 use crate::types::state_machine::{
-    ApplyContext, Checkpoint, Command, ResponseCodec, RestoreError, SnapshotWriter, StateMachine,
+    ApplyContext, Checkpoint, Command, Flush, ResponseCodec, RestoreError, SnapshotWriter, StateMachine,
 };
 
 /// A state machine of any type, in memory or on disk. For a state machine in memory, the methods about a database do nothing.
@@ -30,6 +30,8 @@ pub(crate) trait AnyMachine: Send + Sync {
     fn digest(&mut self) -> io::Result<Option<u64>>;
     /// The state at this moment. `is_self_describing` selects the encoding of format 2.1.
     fn snapshot(&mut self, is_self_describing: bool) -> io::Result<SnapshotWriter>;
+    /// `None` if the state has no history to leave out.
+    fn snapshot_without_history(&self) -> Option<io::Result<SnapshotWriter>>;
     /// Replaces the state. A state machine in memory notes the fields that it drops in `dropped`.
     fn restore(&mut self, snapshot: &mut dyn Read, dropped: &mut Dropped) -> Result<(), ApplyError>;
     /// Reports to the interceptor that the state is now the snapshot of this index.
@@ -40,7 +42,9 @@ pub(crate) trait AnyMachine: Send + Sync {
 
     fn checkpoint(&mut self) -> io::Result<Option<Checkpoint>>;
     fn commit(&mut self, checkpoint: &Checkpoint, sync: bool) -> io::Result<()>;
+    fn start_flush(&mut self, checkpoint: &Checkpoint) -> io::Result<Flush>;
     fn buffers_commits(&mut self) -> bool;
+    fn size_bytes(&mut self) -> Option<u64>;
 
     /// The user's state machine, for reads.
     #[cfg(feature = "driver")]
@@ -59,6 +63,9 @@ pub(crate) trait AnyMachine: Send + Sync {
     /// The methods that the trial of a migration needs, which bypass the interceptor.
     #[cfg(feature = "driver")]
     fn as_trial(&mut self) -> &mut dyn Trial;
+    /// Whether the next apply or read may wait for a disk.
+    #[cfg(feature = "driver")]
+    fn may_block(&mut self) -> bool;
     #[cfg(feature = "driver")]
     fn scrub(&mut self, bytes: usize) -> io::Result<bool>;
     #[cfg(feature = "driver")]
@@ -149,6 +156,10 @@ impl<S: StateMachine> AnyMachine for Machine<S> {
         }
     }
 
+    fn snapshot_without_history(&self) -> Option<io::Result<SnapshotWriter>> {
+        self.inner.snapshot_without_history()
+    }
+
     fn restore(&mut self, snapshot: &mut dyn Read, dropped: &mut Dropped) -> Result<(), ApplyError> {
         match self.inner.as_disk() {
             Some(disk) => disk.restore(snapshot).map_err(database_not_restored),
@@ -193,6 +204,17 @@ impl<S: StateMachine> AnyMachine for Machine<S> {
         }
     }
 
+    fn start_flush(&mut self, checkpoint: &Checkpoint) -> io::Result<Flush> {
+        match self.inner.as_disk() {
+            Some(disk) => disk.start_flush(checkpoint),
+            None => Ok(Flush::done()),
+        }
+    }
+
+    fn size_bytes(&mut self) -> Option<u64> {
+        self.inner.as_disk()?.size_bytes()
+    }
+
     fn buffers_commits(&mut self) -> bool {
         match self.inner.as_disk() {
             Some(disk) => disk.buffers_commits(),
@@ -225,6 +247,15 @@ impl<S: StateMachine> AnyMachine for Machine<S> {
     #[cfg(feature = "driver")]
     fn as_trial(&mut self) -> &mut dyn Trial {
         self
+    }
+
+    #[cfg(feature = "driver")]
+    fn may_block(&mut self) -> bool {
+        match self.inner.as_disk() {
+            // Otherwise a commit may write the file of idle sessions.
+            Some(disk) => disk.may_block() || !disk.buffers_commits(),
+            None => false,
+        }
     }
 
     #[cfg(feature = "driver")]

@@ -15,7 +15,7 @@ use crate::types::error::{Misconfiguration, ProposeError};
 use crate::types::identity::Instance;
 use crate::types::membership::Configuration;
 use crate::types::session_id::SessionId;
-use crate::types::state_machine::{Checkpoint, nanos};
+use crate::types::state_machine::{Checkpoint, Flush, nanos};
 
 /// The applied index, the replicated clocks and the client sessions, and what is known about the state machine.
 pub(crate) struct ApplyState {
@@ -194,14 +194,31 @@ impl ApplyState {
         if !self.facts.is_on_disk {
             return Ok(());
         }
-        let index = self.applied().index;
-        self.session_file.load(&mut self.checkpoint.ledger)?;
-        let is_stored = self.session_file.store_if_due(&mut self.checkpoint.ledger, index)?;
-        machine.commit(&self.checkpoint, sync || is_stored).map_err(ApplyError::database)?;
-        if is_stored {
-            self.session_file.remove_others(index)?;
+        if !self.store_sessions_if_due(machine)? {
+            machine.commit(&self.checkpoint, sync).map_err(ApplyError::database)?;
         }
         Ok(())
+    }
+
+    /// Like a commit with `sync`, which may finish in the background.
+    pub(super) fn start_flush(&mut self, machine: &mut dyn AnyMachine) -> Result<Flush, ApplyError> {
+        if !self.facts.is_on_disk || self.store_sessions_if_due(machine)? {
+            return Ok(Flush::done());
+        }
+        machine.start_flush(&self.checkpoint).map_err(ApplyError::database)
+    }
+
+    /// Returns whether it has written a new file of idle sessions, and has then committed durably.
+    fn store_sessions_if_due(&mut self, machine: &mut dyn AnyMachine) -> Result<bool, ApplyError> {
+        let index = self.applied().index;
+        self.session_file.load(&mut self.checkpoint.ledger)?;
+        if !self.session_file.store_if_due(&mut self.checkpoint.ledger, index)? {
+            return Ok(false);
+        }
+        // The older file is needed until no checkpoint on disk names it.
+        machine.commit(&self.checkpoint, true).map_err(ApplyError::database)?;
+        self.session_file.remove_others(index)?;
+        Ok(true)
     }
 }
 

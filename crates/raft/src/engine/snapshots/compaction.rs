@@ -80,7 +80,7 @@ impl Compaction {
                 || entries >= config.after_entries().saturating_mul(factor)
         };
         if !(self.wants_data || exceeds(1)) {
-            return;
+            return self.start_early_if_small(state, applying);
         }
         let size = self.snapshot_bytes.unwrap_or(0);
         // A state that is larger than the entries since is not worth writing again yet.
@@ -90,6 +90,28 @@ impl Compaction {
         if self.wants_data || (is_worthwhile && (is_overdue || !self.is_transferring(state, applying))) {
             self.start(state, applying);
         }
+    }
+
+    /// Keeps the log about as small as a small database. A flush of that costs little.
+    fn start_early_if_small(&mut self, state: &mut State, applying: &Applying) {
+        let Some(database_bytes) = state.attachment.database_bytes else { return };
+        let (bytes_since, _) = self.since;
+        let is_due = bytes_since >= database_bytes.max(EARLY_BYTES_MIN);
+        let may_start = is_due
+            && state.config.snapshot_keep_bytes.is_none()
+            && self.database_stands_in(state, applying)
+            && !self.is_transferring(state, applying);
+        if !may_start || !self.start(state, applying) {
+            return;
+        }
+        // The entries since the previous snapshot stay, so that a new leader can serve a follower that lags a little.
+        let mut unneeded = state.log.snapshot().index;
+        if let Some(leadership) = state.leadership() {
+            for peer in leadership.peers().values() {
+                unneeded = unneeded.min(peer.matched);
+            }
+        }
+        self.taking = self.taking.max(Some(unneeded));
     }
 
     /// Whether a sync of the state machine's database can serve as the snapshot.
@@ -181,3 +203,5 @@ impl Compaction {
 
 /// While a snapshot is being sent, the thresholds for the next one are this many times higher.
 const OVERDUE_FACTOR: u64 = 4;
+/// The fewest bytes of entries between two early compactions.
+const EARLY_BYTES_MIN: u64 = 4 << 20;

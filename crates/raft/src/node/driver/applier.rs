@@ -3,14 +3,15 @@
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::{Arc, Weak};
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use quorate_core::Time;
 use quorate_driver::Inbox;
 use quorate_driver::handle::Publisher;
+use tokio::sync::oneshot;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, timeout};
 
@@ -22,7 +23,7 @@ use super::work::{Job, Quota, ReadJob, Replies};
 use super::{Findings, RaftHost, queue};
 use crate::engine::status::Availability;
 use crate::engine::streams::Pace;
-use crate::engine::{Answers, AnyApplier, ApplyError, Event, Input, Snapshots, Status};
+use crate::engine::{Answers, AnyApplier, ApplyError, EngineInput, Event, Input, Snapshots, Status};
 use crate::node::feed::buffer::{self, Buffer};
 use crate::node::stop::{Stop, StopReason, guarded, panicked};
 use crate::storage::{Damage, StorageError};
@@ -44,9 +45,11 @@ pub(super) struct Worker {
     pub(super) feed: Arc<Buffer>,
     pub(super) findings: Arc<Findings>,
     pub(super) snapshots: Snapshots,
-    /// The snapshots and backups that are being serialized.
+    /// The snapshots and backups that are being serialized, and the flushes that are awaited.
     pub(super) writers: JoinSet<()>,
-    /// Whether applies, too, run on the blocking pool.
+    /// Gets the report of the flush in progress.
+    pub(super) flushed: Option<oneshot::Receiver<EngineInput>>,
+    /// Whether applies run on the blocking pool even if they wait for no disk.
     pub(super) on_thread: bool,
     /// Whether nothing does.
     pub(super) inline: bool,
@@ -90,6 +93,9 @@ impl Worker {
                 if !self.is_damaged && self.scrub.as_mut().is_some_and(|scrub| scrub.poll(cx)) {
                     return Poll::Ready(Some(Job::Scrub));
                 }
+                if let Some(report) = self.poll_flushed(cx) {
+                    return Poll::Ready(Some(Job::Flushed(Box::new(report))));
+                }
                 self.backlog.pop_front().map_or_else(|| self.jobs.poll_next(cx), |job| Poll::Ready(Some(job)))
             })
             .await;
@@ -99,8 +105,8 @@ impl Worker {
             }
             woke_engine = !matches!(job, Some(Job::Read(..)));
             let on_pool = match &job {
-                Some(Job::Apply(..)) => self.on_thread,
-                Some(Job::Read(..)) => applier.is_on_disk(),
+                Some(Job::Apply(..)) => self.on_thread || applier.may_block(),
+                Some(Job::Read(..)) => applier.may_block(),
                 _ => true,
             };
             let reservation = if on_pool { None } else { watchdog.reserve() };
@@ -115,7 +121,9 @@ impl Worker {
                     if on_pool {
                         (applier, outcome) = Box::pin(self.aside(applier, &mut replies, apply)).await?;
                     } else {
-                        outcome = Some(watchdog.run(|| guarded(|| apply(&mut applier)))?);
+                        let applied =
+                            watchdog.run(|| guarded(|| self.policy.contain(apply(&mut applier))))?;
+                        outcome = self.unless_damaged(applied);
                     }
                     drop(reservation);
                     let Some((answers, events)) = outcome else {
@@ -140,6 +148,10 @@ impl Worker {
                 Some(Job::Read(read, _)) if !on_pool => {
                     watchdog.run(|| read(Ok((applier.machine(), applier.query_context()))));
                     drop(reservation);
+                    if applier.is_on_disk() {
+                        let checked = guarded(|| self.policy.contain(applier.check_damage()))?;
+                        self.unless_damaged(checked);
+                    }
                 }
                 // Boxed, to keep the task of an idle group small.
                 Some(job) => applier = Box::pin(self.run_slow(applier, job)).await?,
@@ -149,6 +161,13 @@ impl Worker {
         }
     }
 
+    /// A flush that fails reports that itself.
+    fn poll_flushed(&mut self, cx: &mut Context<'_>) -> Option<EngineInput> {
+        let Poll::Ready(report) = Pin::new(self.flushed.as_mut()?).poll(cx) else { return None };
+        self.flushed = None;
+        report.ok()
+    }
+
     fn refuse(&self, job: Job) {
         match job {
             Job::Apply(_, replies) => replies
@@ -156,7 +175,7 @@ impl Worker {
                 .flatten()
                 .for_each(|reply| self.quota.fail(reply, ProposeError::Overtaken)),
             Job::Read(read, _) => read(Err(ReadError::Quarantined)),
-            Job::Backup(lineage, job) => {
+            Job::Backup(lineage, _, job) => {
                 job(lineage, Err(StopReason::StateMachine("it is corrupt".to_owned())))
             }
             _ => {}
@@ -252,8 +271,24 @@ impl Worker {
                 self.aside(applier, none, work).await?.0
             }
             Job::Sync => {
-                let (applier, synced) = self.aside(applier, none, AnyApplier::sync).await?;
-                synced.into_iter().for_each(|synced| inbox.complete(synced));
+                let (applier, flushing) = self.aside(applier, none, AnyApplier::start_flush).await?;
+                match flushing {
+                    Some(flushing) if flushing.flush.is_done() => inbox.complete(flushing.wait()?),
+                    Some(flushing) => {
+                        let (sender, flushed) = oneshot::channel();
+                        self.flushed = Some(flushed);
+                        self.spawn_writer(move || flushing.wait().map(|report| drop(sender.send(report))));
+                    }
+                    None => {}
+                }
+                applier
+            }
+            Job::Flushed(report) => {
+                // An idle node has no other commit in which the state machine could free what it has flushed.
+                let (applier, committed) = self.aside(applier, none, AnyApplier::commit).await?;
+                if committed.is_some() {
+                    inbox.complete(*report);
+                }
                 applier
             }
             Job::Digest => {
@@ -275,10 +310,11 @@ impl Worker {
                 }
                 applier
             }
-            Job::Backup(lineage, job) => {
+            Job::Backup(lineage, history, job) => {
                 // A view changes nothing, so its failure fails only the backup.
-                let (applier, view) =
-                    self.aside(applier, none, |applier| Ok(guarded(|| applier.view()))).await?;
+                let (applier, view) = self
+                    .aside(applier, none, move |applier| Ok(guarded(|| applier.view_with(history))))
+                    .await?;
                 self.spawn_writer(move || {
                     if let Some(view) = view {
                         job(lineage, view);
@@ -288,6 +324,11 @@ impl Worker {
                 applier
             }
             Job::Restore(snapshot) => {
+                // A flush that ended later would overwrite the snapshot's state with an older one.
+                if let Some(flushed) = self.flushed.take() {
+                    let report = self.expiring(flushed, none).await.ok();
+                    report.filter(|_| !self.is_damaged).into_iter().for_each(|report| inbox.complete(report));
+                }
                 // A storage that has failed stops the node itself.
                 let Ok(snapshot) = self.expiring(snapshot, none).await else {
                     self.jobs.close();

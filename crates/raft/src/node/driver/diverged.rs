@@ -18,7 +18,7 @@ pub(super) fn back_up_contradicted(
     snapshots: &Snapshots,
 ) -> Result<Option<Event>, ApplyError> {
     // A restart then finds the same state, and so the same path.
-    applier.sync()?;
+    applier.commit_durably()?;
     let backup = match applier.diverged_backup_path()? {
         Some(path) => Ok(Some(to_path(applier, lineage, &path)?)),
         None if applier.is_on_disk() => return Ok(None),
@@ -35,7 +35,7 @@ pub(super) fn back_up_overruled(
     lineage: &[Instance],
     snapshots: &Snapshots,
 ) -> Result<[EngineInput; 2], ApplyError> {
-    applier.sync()?;
+    applier.commit_durably()?;
     let backup = applier.diverged_backup_path().and_then(|path| match path {
         Some(path) => to_path(applier, lineage, &path).map(Some),
         None => to_log_directory(applier, lineage, snapshots),

@@ -10,7 +10,8 @@ use tokio::sync::oneshot;
 use super::seed::SeedRequest;
 use crate::engine::io::Committed;
 use crate::engine::{
-    AdminRequest, Answer, ApplyError, EncodedCommand, ReadLevel, Slot, SnapshotReader, SnapshotView,
+    AdminRequest, Answer, ApplyError, EncodedCommand, EngineInput, History, ReadLevel, Slot, SnapshotReader,
+    SnapshotView,
 };
 use crate::node::stop::StopReason;
 use crate::types::config::Config;
@@ -111,7 +112,7 @@ pub(crate) enum Request {
     /// The term of the last stamped entry that was applied.
     #[cfg(feature = "typed")]
     StampedTerm(oneshot::Sender<crate::types::entry::Term>),
-    Backup(BackupJob),
+    Backup(History, BackupJob),
     Seed(SeedRequest),
 }
 
@@ -130,8 +131,10 @@ pub(crate) enum Job {
     Read(ReadJob, Time),
     TakeSnapshot,
     Sync,
+    /// A flush has finished, and this tells the engine.
+    Flushed(Box<EngineInput>),
     Digest,
-    Backup(Vec<Instance>, BackupJob),
+    Backup(Vec<Instance>, History, BackupJob),
     Restore(oneshot::Receiver<Result<SnapshotReader, ApplyError>>),
     Scrub,
     KeepState(Vec<Instance>),

@@ -26,22 +26,40 @@ impl Record {
     }
 }
 
-thread_local! {
-    /// The events of the batch that this thread is applying. `ApplyContext` is `Copy`, so it cannot hold them.
-    static EMITTED: RefCell<Option<Vec<Record>>> = const { RefCell::new(None) };
+/// Events that are encoded only when a subscriber asks.
+pub(crate) struct Deferred {
+    /// The index of the last event.
+    pub(crate) last: Index,
+    /// An estimate of the records' cost.
+    pub(crate) cost: usize,
+    pub(crate) encode: Box<dyn FnOnce() -> Vec<Record> + Send>,
 }
 
-pub(crate) fn push(record: Record) {
-    EMITTED.with_borrow_mut(|emitted| emitted.as_mut().map(|emitted| emitted.push(record)));
+/// What a state machine has emitted for one batch.
+#[derive(Default)]
+pub(crate) struct Emitted {
+    pub(crate) records: Vec<Record>,
+    pub(crate) deferred: Vec<Deferred>,
+}
+
+thread_local! {
+    /// The events of the batch that this thread is applying. `ApplyContext` is `Copy`, so it cannot hold them.
+    static EMITTED: RefCell<Option<Emitted>> = const { RefCell::new(None) };
+}
+
+/// Calls `add` only while this thread applies a batch for a node.
+pub(crate) fn with_emitted(add: impl FnOnce(&mut Emitted)) {
+    EMITTED.with_borrow_mut(|emitted| emitted.as_mut().map(add));
 }
 
 /// Runs `apply`, and returns the events that it has emitted.
-pub(crate) fn collect<T, E>(apply: impl FnOnce() -> Result<T, E>) -> Result<(T, Vec<Record>), E> {
-    EMITTED.set(Some(Vec::new()));
-    let (result, mut records) = (apply(), EMITTED.take().unwrap_or_default());
+pub(crate) fn collect<T, E>(apply: impl FnOnce() -> Result<T, E>) -> Result<(T, Emitted), E> {
+    EMITTED.set(Some(Emitted::default()));
+    let result = apply();
+    let mut emitted = EMITTED.take().unwrap_or_default();
     // A state machine may work through its batch in any order.
-    records.sort_by_key(|record| record.index);
-    Ok((result?, records))
+    emitted.records.sort_by_key(|record| record.index);
+    Ok((result?, emitted))
 }
 
 /// Runs `work` without keeping the events that it emits.
@@ -91,6 +109,9 @@ pub(crate) struct Buffer {
 #[derive(Default)]
 struct State {
     records: VecDeque<Record>,
+    /// These follow the records.
+    deferred: VecDeque<Deferred>,
+    /// The cost of both.
     bytes: usize,
     first: Index,
     progress: Option<(Index, Bytes)>,
@@ -113,8 +134,8 @@ impl Buffer {
         self.applied.load(Ordering::Acquire)
     }
 
-    pub(crate) fn publish(&self, mut records: Vec<Record>, applied: Index) {
-        if records.is_empty() {
+    pub(crate) fn publish(&self, Emitted { mut records, mut deferred }: Emitted, applied: Index) {
+        if records.is_empty() && deferred.is_empty() {
             return self.applied.store(applied, Ordering::Release);
         }
         let state = &mut *self.lock();
@@ -122,7 +143,17 @@ impl Buffer {
             state.progress = Some((record.index, record.event.clone()));
             records.retain(|record| !record.is_progress);
         }
-        let (bytes, quarter) = (records.iter().map(Record::cost).sum::<usize>(), self.quarter(state));
+        // Only records have the keys that a waiter needs.
+        if !state.waiters.is_empty() || !records.is_empty() {
+            state.encode_deferred(usize::MAX);
+            for events in deferred.drain(..) {
+                records.extend((events.encode)());
+            }
+            records.sort_by_key(|record| record.index);
+        }
+        let quarter = self.quarter(state);
+        let costs = records.iter().map(Record::cost).chain(deferred.iter().map(|events| events.cost));
+        let bytes: usize = costs.sum();
         state.published += bytes as u64;
         if !state.waiters.is_empty() {
             let mut keys = Vec::from_iter(records.iter().filter_map(|record| record.key.as_deref()));
@@ -134,13 +165,8 @@ impl Buffer {
         }
         state.bytes += bytes;
         state.records.extend(records);
-        while let Some(oldest) = state.records.front() {
-            if state.bytes <= self.bytes_max && oldest.index >= state.first {
-                break;
-            }
-            (state.first, state.bytes) = (state.first.max(oldest.index + 1), state.bytes - oldest.cost());
-            state.records.pop_front();
-        }
+        state.deferred.extend(deferred);
+        state.drop_oldest(self.bytes_max);
         self.applied.store(applied, Ordering::Release);
     }
 
@@ -148,7 +174,11 @@ impl Buffer {
     pub(crate) fn restart(&self, applied: Index) {
         let state = &mut *self.lock();
         state.wake(self.applied() + 1, |_| true);
-        (state.records, state.bytes, state.first, state.progress) = (VecDeque::new(), 0, applied + 1, None);
+        state.records = VecDeque::new();
+        state.deferred = VecDeque::new();
+        state.bytes = 0;
+        state.first = applied + 1;
+        state.progress = None;
         self.applied.store(applied, Ordering::Release);
     }
 
@@ -165,8 +195,13 @@ impl Buffer {
             (Instant::now() + wait, Events { next: cursor, ..Events::default() }, 0);
         let mut quarter = None;
         loop {
-            let waiter = {
+            let waiter = 'waiter: {
                 let mut state = self.lock();
+                state.encode_deferred(SCANNED_MAX);
+                if !state.deferred.is_empty() {
+                    // Applies get the lock between the steps.
+                    break 'waiter None;
+                }
                 let is_stale = *quarter.get_or_insert(self.quarter(&state)) < self.quarter(&state);
                 if page.next.index < state.first {
                     return Some(if page.items.is_empty() {
@@ -203,6 +238,36 @@ impl Buffer {
 }
 
 impl State {
+    /// Drops whole indexes until the rest fits.
+    fn drop_oldest(&mut self, bytes_max: usize) {
+        while let Some(oldest) = self.records.front() {
+            if self.bytes <= bytes_max && oldest.index >= self.first {
+                return;
+            }
+            self.first = self.first.max(oldest.index + 1);
+            self.bytes -= oldest.cost();
+            self.records.pop_front();
+        }
+        while self.bytes > bytes_max {
+            let Some(oldest) = self.deferred.pop_front() else { return };
+            self.first = self.first.max(oldest.last + 1);
+            self.bytes -= oldest.cost;
+        }
+    }
+
+    /// Encodes the oldest deferred events, until it has made `records_max` records or more.
+    fn encode_deferred(&mut self, records_max: usize) {
+        let before = self.records.len();
+        while self.records.len() - before < records_max {
+            let Some(events) = self.deferred.pop_front() else { return };
+            self.bytes -= events.cost;
+            for record in (events.encode)() {
+                self.bytes += record.cost();
+                self.records.push_back(record);
+            }
+        }
+    }
+
     /// Adds some records to a page. `bytes` is its size, and passes `PAGE_BYTES` once it is full.
     fn read(&self, keys: &KeySet, applied: Index, page: &mut Events, bytes: &mut usize) {
         let start_of = |index| self.records.partition_point(|record| record.index < index);

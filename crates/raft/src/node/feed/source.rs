@@ -2,7 +2,8 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::buffer::{self, Record};
+use super::buffer::{self, Deferred, RECORD_OVERHEAD_BYTES, Record};
+use crate::types::entry::Index;
 use crate::types::state_machine::{ApplyContext, DiskStateMachine, OnDisk};
 use crate::types::typed;
 
@@ -31,6 +32,26 @@ pub trait Source {
     fn emit_progress(context: &ApplyContext, event: &Self::Event) {
         emit(context, None, event, true);
     }
+
+    /// Like [`emit_keyed`](Self::emit_keyed) for each item, which is its event's index and what `describe` turns into the key
+    /// and the event. `describe` runs only if a subscriber asks, and must not panic. The items must ascend, and hold about `bytes`.
+    #[doc(hidden)]
+    fn emit_on_demand<T: Send + 'static>(
+        items: Vec<(Index, T)>,
+        bytes: usize,
+        describe: fn(T) -> (Bytes, Self::Event),
+    ) where
+        Self: Sized,
+    {
+        let Some(&(last, _)) = items.last() else { return };
+        let cost = bytes + items.len() * RECORD_OVERHEAD_BYTES;
+        let encode_one = move |(index, item)| {
+            let (key, event) = describe(item);
+            Record { index, key: Some(key), event: encode(index, &event), is_progress: false }
+        };
+        let encode = Box::new(move || items.into_iter().map(encode_one).collect());
+        buffer::with_emitted(|emitted| emitted.deferred.push(Deferred { last, cost, encode }));
+    }
 }
 
 impl<T: DiskStateMachine + Source> Source for OnDisk<T> {
@@ -39,10 +60,14 @@ impl<T: DiskStateMachine + Source> Source for OnDisk<T> {
 
 fn emit(context: &ApplyContext, key: Option<Bytes>, event: &impl Serialize, is_progress: bool) {
     let index = context.index();
-    // Empty bytes do not decode, so subscribers learn that they have missed an event.
-    let event = typed::encode(event).unwrap_or_else(|error| {
+    let event = encode(index, event);
+    buffer::with_emitted(|emitted| emitted.records.push(Record { index, key, event, is_progress }));
+}
+
+/// Empty bytes do not decode, so subscribers learn that they have missed an event.
+fn encode(index: Index, event: &impl Serialize) -> Bytes {
+    typed::encode(event).unwrap_or_else(|error| {
         tracing::error!(index, cause = error.0, "an event of the change feed cannot be encoded");
         Bytes::new()
-    });
-    buffer::push(Record { index, key, event, is_progress });
+    })
 }

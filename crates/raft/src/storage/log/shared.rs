@@ -1,5 +1,6 @@
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use quorate_wal::Disk;
@@ -22,12 +23,30 @@ pub(super) struct Device<D: Disk> {
     pub(super) files: Arc<CurrentFiles<D>>,
     /// In a log that heals: corruption that has failed a call.
     damage: Mutex<Option<String>>,
+    /// Whether a WAL that replaces this one also grows its segments on demand. It is used under the WAL's lock.
+    grows_segments: AtomicBool,
 }
 
 impl<D: Disk> Device<D> {
     pub(super) fn new(wal: Wal<D>, healer: Option<Healer<D>>) -> Self {
         let (files, damage) = (Arc::new(CurrentFiles::new(sealed(&wal))), Mutex::new(damage(&wal)));
-        Self { wal: Mutex::new(wal), healer: healer.map(Mutex::new), files, damage }
+        Self {
+            wal: Mutex::new(wal),
+            healer: healer.map(Mutex::new),
+            files,
+            damage,
+            grows_segments: false.into(),
+        }
+    }
+
+    pub(super) fn grow_segments_on_demand(&self) -> Result<(), StorageError> {
+        let mut wal = lock(&self.wal);
+        self.grows_segments.store(true, Ordering::Relaxed);
+        match wal.as_mut().map_or(Ok(()), quorate_wal::Log::grow_segments_on_demand) {
+            // A log must open on a full disk. It then keeps its large files for now.
+            Ok(()) | Err(quorate_wal::Error::Full { .. }) => Ok(()),
+            Err(error) => Err(super::errors::failed(error)),
+        }
     }
 
     /// Replaces the locked WAL.
@@ -35,6 +54,10 @@ impl<D: Disk> Device<D> {
         self.files.replace(sealed(&new));
         *lock(&self.damage) = damage(&new);
         *current = new;
+        if let (Ok(wal), true) = (current, self.grows_segments.load(Ordering::Relaxed)) {
+            // A failure stops the WAL, which its next call reports.
+            let _ = wal.grow_segments_on_demand();
+        }
     }
 
     pub(super) fn note(&self, error: &StorageError) {

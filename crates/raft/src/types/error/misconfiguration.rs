@@ -19,7 +19,8 @@ pub enum Misconfiguration {
     /// A peer's log comes from another bootstrap, restore or forced recovery.
     #[error(
         "node {peer} holds the log of a different cluster than this node; check addresses and directories, and which \
-         of the two has your data; move the other's directories away so that its nodes can join empty"
+         of the two has your data; delete the other's copy of this group, as `quorate-admin delete-service` does, so that \
+         its nodes can join empty"
     )]
     #[non_exhaustive]
     ForeignCluster {

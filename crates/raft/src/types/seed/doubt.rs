@@ -60,11 +60,13 @@ pub enum Doubt {
     /// The named node has seen a cluster, but no process that answers has its log.
     #[error(
         "node {0} has seen a cluster whose members do not answer; start them or restore a backup, or to start over, \
-         stop all processes and empty all directories"
+         stop all processes and delete this group's data on each"
     )]
     ClusterMissing(NodeId),
     /// The named node has the log of another cluster than this node.
-    #[error("node {0} has the log of another cluster; empty the directories of the one that is not wanted")]
+    #[error(
+        "node {0} has the log of another cluster; delete this group's data on the nodes of the cluster that is not wanted"
+    )]
     ForeignCluster(NodeId),
     /// The process at this address answers, but does not run this group.
     #[error("the process at {0} answers, but has not started this service or group")]

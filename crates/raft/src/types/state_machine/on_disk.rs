@@ -4,7 +4,9 @@ use std::ops::{Deref, RangeInclusive};
 use bytes::{Buf, Bytes};
 use quorate_core::Schema;
 
-use super::{ApplyContext, Checkpoint, Command, ResponseCodec, RestoreError, SnapshotWriter, StateMachine};
+use super::{
+    ApplyContext, Checkpoint, Command, Flush, ResponseCodec, RestoreError, SnapshotWriter, StateMachine,
+};
 
 /// A state machine that keeps its state in a database. Pass it to a node inside [`OnDisk`].
 ///
@@ -38,6 +40,18 @@ pub trait DiskStateMachine: Send + Sync + 'static {
     /// If `sync` is true, the commit must be durable on return. Otherwise a crash may undo it.
     fn commit(&mut self, checkpoint: &Checkpoint, sync: bool) -> io::Result<()>;
 
+    /// Like a [`commit`](Self::commit) with `sync`, but it need not wait for the disk. The node calls it before it compacts its
+    /// log, keeps applying commands, and compacts the log up to `checkpoint` once the [`Flush`] has finished. A commit
+    /// without `sync` then follows, in which the state machine can free its buffers.
+    ///
+    /// The node starts no other flush and no [`restore`](Self::restore) until the flush has finished. It does call `commit`
+    /// meanwhile, so your writes must become durable in the order of the calls.
+    ///
+    /// The default calls `commit` and waits, so applies and reads pause meanwhile.
+    fn start_flush(&mut self, checkpoint: &Checkpoint) -> io::Result<Flush> {
+        self.commit(checkpoint, true).map(|()| Flush::done())
+    }
+
     /// Returns a view of the committed state, such as a read transaction.
     fn snapshot(&self) -> io::Result<SnapshotWriter>;
 
@@ -54,6 +68,22 @@ pub trait DiskStateMachine: Send + Sync + 'static {
     /// been used, it must not change to `true`.
     fn buffers_commits(&self) -> bool {
         false
+    }
+
+    /// Whether the next read, or the next `apply` with its commit, may wait for the disk. The default is `true`.
+    ///
+    /// While it is `false` and the state machine [buffers its commits](Self::buffers_commits), the node runs those calls on its
+    /// own task, as for a state in memory. That saves two thread switches for each batch. This method must not block.
+    fn may_block(&self) -> bool {
+        true
+    }
+
+    /// About how many bytes the state has. The default is `None`.
+    ///
+    /// With a size below [`snapshot_after_bytes`](crate::Config::snapshot_after_bytes), the node
+    /// [keeps a shorter log](crate::Config::snapshot_keep_bytes). This method must not block.
+    fn size_bytes(&self) -> Option<u64> {
+        None
     }
 
     /// As [`StateMachine::uses_time`].

@@ -94,6 +94,12 @@ fn the_request_and_the_report_of_a_dispute_are_frozen() {
     assert!(line(health).ends_with(r"\xe9\x0bis_disputed\xe2\xee"));
 }
 
+#[test]
+fn the_request_for_a_backup_without_history_is_frozen() {
+    let expected = r"\xffQSD\x01\xfe\xfd\xff\xe9\x19StartBackupWithoutHistory";
+    assert_eq!(line(AdminRequest::StartBackupWithoutHistory), expected);
+}
+
 // A new variant does not compile until it is listed here. Give it a line above.
 const _: fn(AdminRequest) = |request| match request {
     AdminRequest::Members
@@ -105,6 +111,7 @@ const _: fn(AdminRequest) = |request| match request {
     | AdminRequest::BackupChunk { .. }
     | AdminRequest::ReserveStop { .. }
     | AdminRequest::CommitVersion(_)
+    | AdminRequest::StartBackupWithoutHistory
     | AdminRequest::KeepReplica => {}
 };
 
