@@ -1,3 +1,4 @@
+mod clock;
 mod maintenance;
 
 use std::io;
@@ -8,18 +9,16 @@ use std::time::Duration;
 use quorate_driver::handle::{self, Events, Replicated, Stop, Unhealthy, UnsafeToStop};
 use quorate_raft::client::{Client, Server, ServerConfig};
 use quorate_raft::error::StartError;
-use quorate_raft::status::{Event, RoleKind, Status};
+use quorate_raft::status::{Event, Status};
 use quorate_raft::storage::Storage;
 use quorate_raft::{Config, Handle, Node};
 use quorate_transport::Transport;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
 
 use self::maintenance::Maintenance;
 use crate::client::kv::Services;
-use crate::store::{Options, TICK_INTERVAL};
-use crate::types::message::{Command, StoreCommand};
+use crate::store::{Expiry, Options};
 use crate::{Error, Keys, Kv, Store, Watch};
 
 /// A replica of the store, in this process. It dereferences to a [`Kv`], and serves remote ones.
@@ -86,12 +85,12 @@ impl Member {
         let may_commit_version = !std::mem::replace(&mut config.manual_version_commit, true);
         #[cfg(feature = "metrics")]
         let store = store.with_metrics(&config);
-        let (until_expiry, options) = (store.until_expiry(), store.1);
+        let (next_expiry, options) = (store.next_expiry(), store.1);
         let node = Node::start(config, log, store, transport).await?;
         let advanced =
             if options.has_monotonic_revisions { maintenance::advance_revision(&node).await } else { Ok(()) };
         let member =
-            advanced.and_then(|()| Self::serve(&node, server, options, until_expiry, may_commit_version));
+            advanced.and_then(|()| Self::serve(&node, server, options, next_expiry, may_commit_version));
         if member.is_err() {
             node.shutdown().await;
         }
@@ -103,16 +102,20 @@ impl Member {
         node: &Node<Store>,
         server: ServerConfig,
         options: Options,
-        until_expiry: watch::Receiver<Option<Duration>>,
+        next_expiry: watch::Receiver<Option<Expiry>>,
         may_commit_version: bool,
     ) -> Result<Self, StartError> {
         let server = Server::start(node, server)?;
         let (mut tasks, maintenance) =
             (JoinSet::new(), Arc::new(Maintenance::new(node.clone(), may_commit_version)));
-        tasks.spawn(run_clock(node.clone(), until_expiry));
+        tasks.spawn(clock::run(node.clone(), next_expiry));
         if let Some(age) = options.history_age {
             let maintenance = Arc::clone(&maintenance);
             tasks.spawn(async move { maintenance.expire_history(age).await });
+        }
+        if let Some(bytes) = options.history_bytes_max {
+            let maintenance = Arc::clone(&maintenance);
+            tasks.spawn(async move { maintenance.limit_history(bytes).await });
         }
         let services = Arc::new(Services { _server: server, _tasks: tasks });
         Ok(Self { kv: Kv::new(Client::local(node), Some(services)), node: node.clone(), maintenance })
@@ -194,23 +197,4 @@ impl Replicated for Member {
     }
 }
 
-/// The replicated clock moves only with commands, so the leader proposes some while there are leases.
-async fn run_clock(node: Node<Store>, mut until_expiry: watch::Receiver<Option<Duration>>) {
-    let mut ticked_term = 0;
-    // Both waits succeed on the last state of a stopped node, so the loop also checks that the channel is open.
-    while until_expiry.wait_for(Option::is_some).await.is_ok() && until_expiry.has_changed().is_ok() {
-        let Ok(status) = node.wait(|status| status.role == RoleKind::Leader).await else { return };
-        let Some(until) = *until_expiry.borrow_and_update() else { continue };
-        // A new leader ticks at once, because it may not last until the next tick.
-        let pause = if status.term == ticked_term { until.min(TICK_INTERVAL) } else { Duration::ZERO };
-        if timeout(pause, until_expiry.changed()).await.is_err() {
-            ticked_term = status.term;
-            if node.propose(StoreCommand(Command::Tick)).await.is_err() {
-                sleep(RETRY_PAUSE).await;
-            }
-        }
-    }
-}
-
 const DIVERGENCE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
-const RETRY_PAUSE: Duration = Duration::from_millis(20);

@@ -16,9 +16,10 @@ mod rows;
 mod snapshot;
 mod state;
 mod tables;
+mod tombstones;
 
 use std::ops::RangeInclusive;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{fmt, io};
 
@@ -26,13 +27,15 @@ use bytes::{Buf, Bytes};
 use quorate_raft::client::Queryable;
 use quorate_raft::feed::Source;
 use quorate_raft::state_machine::{
-    Checkpoint, Command as _, DiskStateMachine, ResponseCodec, RestoreError, SnapshotWriter,
+    Checkpoint, Command as _, DiskStateMachine, Flush, ResponseCodec, RestoreError, SnapshotWriter,
 };
 use quorate_raft::{ApplyContext, StateMachine};
 use tokio::sync::{oneshot, watch};
 
 use self::damage::Damage;
-use self::state::State;
+pub(crate) use self::leases::Expiry;
+use self::rows::Record;
+use self::state::{State, Written};
 use self::tables::{Tables, View};
 use crate::Usage;
 use crate::types::error::Refusal;
@@ -49,6 +52,7 @@ pub struct Store(Machine, pub(crate) Options);
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Options {
     pub(crate) history_age: Option<Duration>,
+    pub(crate) history_bytes_max: Option<u64>,
     pub(crate) has_monotonic_revisions: bool,
 }
 
@@ -59,8 +63,9 @@ struct Machine {
     state: State,
     is_restoring: bool,
     is_at_known_path: bool,
-    /// The time from the last command to the next expiry of a lease.
-    until_expiry: watch::Sender<Option<Duration>>,
+    /// How much data counts as cached.
+    cache_bytes: u64,
+    next_expiry: watch::Sender<Option<Expiry>>,
     /// Asks the next commit to rewrite the file.
     rewrite: Mutex<Option<oneshot::Sender<Rewrite>>>,
     #[cfg(feature = "metrics")]
@@ -113,6 +118,7 @@ impl Store {
         let is_at_known_path = heals && disk.has_held_data();
         let mut store = Self::on(Tables::on(disk, digest));
         store.0.is_at_known_path = is_at_known_path;
+        store.0.cache_bytes = cache_bytes as u64;
         match (store.0.load(), store.0.check_damage()) {
             (_, Err(damage)) if !heals => Err(damage),
             (Err(error), Ok(())) => Err(named(error)),
@@ -126,7 +132,8 @@ impl Store {
                 state: State::new(tables),
                 is_restoring: false,
                 is_at_known_path: false,
-                until_expiry: watch::Sender::new(None),
+                cache_bytes: 0,
+                next_expiry: watch::Sender::new(None),
                 rewrite: Mutex::default(),
                 #[cfg(feature = "metrics")]
                 metrics: None,
@@ -158,6 +165,15 @@ impl Store {
         Self(self.0, Options { history_age: Some(age), ..self.1 })
     }
 
+    /// Has this member set [`Limits::history_bytes_max`](crate::Limits::history_bytes_max) each time that it becomes the leader.
+    ///
+    /// Give all members the same value. A limit that is set through a call then lasts only until the next election. As for
+    /// [`with_history_age`](Self::with_history_age), no member may run release 0.1.2.
+    #[must_use]
+    pub fn with_history_bytes_max(self, bytes: u64) -> Self {
+        Self(self.0, Options { history_bytes_max: Some(bytes), ..self.1 })
+    }
+
     #[cfg(feature = "metrics")]
     pub(crate) fn with_metrics(mut self, config: &quorate_raft::Config) -> Self {
         self.0.metrics = Some(metrics::Metrics::new(config));
@@ -173,12 +189,12 @@ impl Store {
     pub(crate) fn request_rewrite(&self) -> Option<oneshot::Receiver<Rewrite>> {
         self.0.state.tables.database.as_ref()?;
         let (request, started) = oneshot::channel();
-        *self.0.rewrite.lock().unwrap_or_else(PoisonError::into_inner) = Some(request);
+        *self.0.rewrite_request() = Some(request);
         Some(started)
     }
 
-    pub(crate) fn until_expiry(&self) -> watch::Receiver<Option<Duration>> {
-        self.0.until_expiry.subscribe()
+    pub(crate) fn next_expiry(&self) -> watch::Receiver<Option<Expiry>> {
+        self.0.next_expiry.subscribe()
     }
 }
 
@@ -223,12 +239,23 @@ impl Machine {
     fn publish(&self) {
         #[cfg(feature = "metrics")]
         self.metrics.iter().for_each(|metrics| metrics.set(&self.state.visible_usage()));
-        let until = self.state.until_expiry();
-        self.until_expiry.send_if_modified(|known| {
-            let known = std::mem::replace(known, until);
-            until.is_some_and(|until| known.is_none_or(|known| until < known && until < TICK_INTERVAL))
+        let next = self.state.next_expiry();
+        self.next_expiry.send_if_modified(|known| match (std::mem::replace(known, next), next) {
+            (Some(known), Some(next)) => next.deadline < known.deadline,
+            (known, next) => known.is_none() && next.is_some(),
         });
     }
+
+    fn rewrite_request(&self) -> MutexGuard<'_, Option<oneshot::Sender<Rewrite>>> {
+        self.rewrite.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The key and the event of a change.
+fn describe(Written { row, record }: Written) -> (Bytes, StoreEvent) {
+    let key = Bytes::copy_from_slice(&row[1..]);
+    let record = rows::decode::<Record>(record).expect("this process has encoded the record");
+    (key.clone(), StoreEvent(Event::Change(record.change(key))))
 }
 
 impl DiskStateMachine for Machine {
@@ -243,15 +270,16 @@ impl DiskStateMachine for Machine {
     fn apply(&mut self, batch: Vec<StoreCommand>, context: &[ApplyContext]) -> io::Result<Vec<StoreReply>> {
         self.check_damage()?;
         let (mut replies, before) = (Vec::with_capacity(batch.len()), self.state.usage.revision);
+        let mut changes = Vec::with_capacity(batch.len());
         for (StoreCommand(command), context) in batch.into_iter().zip(context) {
             replies.push(StoreReply(match self.execute(command, context) {
                 Err(Refusal::Storage(cause)) => return self.check_damage().and(Err(io::Error::other(cause))),
                 reply => reply.unwrap_or_else(Reply::Refused),
             }));
-            for change in self.state.changes.drain(..) {
-                Store::emit_keyed(context, change.key.clone(), &StoreEvent(Event::Change(change)));
-            }
+            changes.extend(self.state.changes.drain(..).map(|change| (context.index(), change)));
         }
+        let bytes = changes.iter().map(|(_, change)| 2 * change.row.len() + change.record.len()).sum();
+        Store::emit_on_demand(changes, bytes, describe);
         let revision = self.state.usage.revision;
         if let Some(context) = context.last().filter(|_| revision > before) {
             Store::emit_progress(context, &StoreEvent(Event::Progress(revision)));
@@ -267,16 +295,37 @@ impl DiskStateMachine for Machine {
         if !is_restoring {
             self.check_damage()?;
         }
-        let request = self.rewrite.get_mut().unwrap_or_else(PoisonError::into_inner).take();
+        let request = self.rewrite_request().take();
         let report = request.and_then(|request| {
             let (report, result) = oneshot::channel();
             request.send(result).ok().map(|()| report)
         });
-        self.state.tables.commit(checkpoint, sync || is_restoring || report.is_some())?;
+        if sync || is_restoring || report.is_some() {
+            self.state.tables.sync(checkpoint)?;
+        } else {
+            self.state.tables.commit(checkpoint)?;
+        }
         if let Some((report, database)) = report.zip(self.state.tables.database.as_mut()) {
             let _ = report.send(database.rewrite()?);
         }
         if is_restoring { self.load() } else { Ok(()) }
+    }
+
+    fn start_flush(&mut self, checkpoint: &Checkpoint) -> io::Result<Flush> {
+        debug_assert!(!self.is_restoring, "a commit follows a restore");
+        self.check_damage()?;
+        self.state.tables.start_flush(checkpoint)
+    }
+
+    fn may_block(&self) -> bool {
+        let usage = &self.state.usage;
+        let is_cached = usage.bytes.saturating_add(usage.history_bytes) <= self.cache_bytes;
+        !is_cached || self.state.tables.must_wait || self.rewrite_request().is_some()
+    }
+
+    /// A flush rewrites the pages of the keys, but only appends to the history.
+    fn size_bytes(&self) -> Option<u64> {
+        Some(self.state.usage.bytes)
     }
 
     fn snapshot(&self) -> io::Result<SnapshotWriter> {
@@ -360,6 +409,12 @@ impl StateMachine for Store {
         self.0.state.tables.snapshot()
     }
 
+    fn snapshot_without_history(&self) -> Option<io::Result<SnapshotWriter>> {
+        // The history always has the current revision.
+        let history = snapshot::History::From(self.0.state.usage.revision);
+        Some(self.0.check_damage().map(|()| self.0.state.tables.snapshot_with(history)))
+    }
+
     fn restore(&mut self, snapshot: Bytes) -> Result<(), RestoreError> {
         self.restore_from(&mut snapshot.reader())
     }
@@ -410,9 +465,6 @@ impl fmt::Debug for Store {
 
 /// Adds `Command::Compact`, `Command::Advance`, `Command::ChangeLimits` and `Command::Batch`.
 pub(crate) const APPLICATION_VERSION: u32 = 1;
-
-/// Regular ticks limit the time that is lost when a leader fails.
-pub(crate) const TICK_INTERVAL: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {

@@ -3,6 +3,7 @@
 pub(crate) mod entry;
 pub mod error;
 pub(crate) mod lease_id;
+pub(crate) mod lease_info;
 pub(crate) mod message;
 pub mod txn;
 pub(crate) mod usage;

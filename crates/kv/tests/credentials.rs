@@ -1,10 +1,12 @@
 //! What each level of client may do, over TLS.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_kv::error::ClientError;
+use quorate_kv::raft::client::{Client, ClientConfig, Servers};
 use quorate_kv::raft::storage::Memory;
-use quorate_kv::{Config, Error, Kv, Limits, Member, ServerConfig, Store};
+use quorate_kv::{Config, Error, Handle, Kv, Limits, Member, ServerConfig, Store};
 use quorate_net::tls::{Access, Secret, Tls};
 use quorate_net::{ClusterId, Endpoint};
 
@@ -40,4 +42,38 @@ async fn each_level_allows_its_calls_and_no_more() {
             [is_allowed(kv.set_limits(Limits::default()).await), is_allowed(kv.admin().snapshot(1).await)];
         assert_eq!(administers, [access == Access::Administer; 2]);
     }
+}
+
+#[tokio::test]
+async fn a_lock_with_a_revoked_secret_is_refused() {
+    let name = ClusterId::from_name("orders").unwrap();
+    let members = || Secret::new("member".repeat(8)).unwrap();
+    let start = async |secret: Secret, address: &str, log: Memory| {
+        let tls = Tls::with_secret(&secret).unwrap();
+        let endpoint = Arc::new(Endpoint::builder(name, 1.into()).bind_tls(address, &tls).await.unwrap());
+        (Member::start(Config::new(1).bootstrap([1]), log, endpoint.clone()).await.unwrap(), endpoint)
+    };
+    // Outgoing connections of other tests come from 127.0.0.1, so they cannot take the port.
+    let any = if cfg!(target_os = "linux") { "127.0.0.78:0" } else { "127.0.0.1:0" };
+    let log = Memory::new(1);
+    let (member, endpoint) =
+        start(members().with_clients(Access::Write, "client".repeat(8)).unwrap(), any, log.clone()).await;
+    let address = endpoint.local_addr().to_owned();
+    member.put("key", "").await.unwrap();
+
+    let tls = Tls::with_secret(&Secret::new("client".repeat(8)).unwrap()).unwrap();
+    let servers = Servers::from_seed(Arc::new(Endpoint::client_tls(name, &tls).unwrap()), &address).unwrap();
+    let config = ClientConfig::default().with_timeout(Duration::from_secs(1));
+    let kv = Kv::from(Client::with_config(servers, config).unwrap());
+    kv.lock("lock", Duration::from_secs(5)).await.unwrap().release().await.unwrap();
+
+    member.shutdown().await;
+    endpoint.shutdown().await;
+    let _running = start(members(), &address, log.crash()).await;
+    let locked = tokio::time::timeout(Duration::from_secs(60), kv.lock("lock", Duration::from_secs(5))).await;
+    let error = locked.unwrap().unwrap_err();
+    assert!(
+        matches!(&error, Error::Client(ClientError::Refused(cause)) if cause.contains("authentication")),
+        "{error}"
+    );
 }

@@ -84,3 +84,28 @@ fn a_file_that_is_in_use_or_foreign_is_refused_and_kept() {
     }
     assert_eq!(std::fs::read(text).unwrap(), b"not a database");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_without_history_is_small_and_has_the_data() {
+    let directory = tempfile::tempdir().unwrap();
+    let (member, file) = (start(directory.path(), true).await.unwrap(), directory.path().join("backup"));
+    for round in 0..50_u8 {
+        member.put([round % 2], vec![round; 10_000]).await.unwrap();
+    }
+    member.put("deleted", "").await.unwrap();
+    member.delete("deleted").await.unwrap();
+    let revision =
+        member.put_with_lease("leased", "", member.grant(5 * SECOND).await.unwrap()).await.unwrap();
+    member.admin().backup_without_history_to(&file, |_| {}).await.unwrap();
+    assert!(file.metadata().unwrap().len() < 25_000);
+
+    let new = tempfile::tempdir().unwrap();
+    Backup::restore_file(&file, Log::open(new.path().join("log")).unwrap(), 1).unwrap();
+    let restored = start(new.path(), true).await.unwrap();
+    assert_eq!(restored.scan(Keys::all()).all().await, member.scan(Keys::all()).all().await);
+    let earlier = restored.scan(Keys::all()).at(revision - 1).all().await;
+    assert!(matches!(earlier, Err(quorate_kv::Error::Compacted { .. })), "{earlier:?}");
+    let mut watch = restored.watch_from("leased", revision);
+    assert!(watch.next().await.unwrap()[0].entry.is_some());
+    assert!(watch.next().await.unwrap()[0].entry.is_none());
+}

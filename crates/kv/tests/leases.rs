@@ -128,3 +128,84 @@ async fn a_lease_that_has_survived_an_outage_resumes() {
     kv.revoke(lease.id()).await.unwrap();
     assert_eq!(lease.resume().await, Err(Error::LeaseNotFound(lease.id())));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_distant_expiry_costs_few_entries_and_is_on_time() {
+    let transport = std::sync::Arc::new(quorate_transport::MemoryNetwork::new(1.into()).join(1.into()));
+    let mut config = quorate_kv::Config::new(1).bootstrap([1]);
+    // Fewer timers make a long test quick.
+    (config.heartbeat_interval, config.disk_stall_max) = (10 * SECOND, 60 * SECOND);
+    (config.election_timeout_min, config.election_timeout_max) = (30 * SECOND, 60 * SECOND);
+    config.divergence_check_interval = Some(600 * SECOND);
+    let member = quorate_kv::Member::start(config, quorate_kv::raft::storage::Memory::new(1), transport)
+        .await
+        .unwrap();
+    let hour = 3600 * SECOND;
+    sleep(2 * hour).await;
+    member.put_with_lease("far", "", member.grant(720 * hour).await.unwrap()).await.unwrap();
+    sleep(SECOND).await;
+    let before = member.node().status().commit;
+    sleep(hour).await;
+    assert_eq!(member.node().status().commit, before);
+
+    member.put_with_lease("near", "", member.grant(hour).await.unwrap()).await.unwrap();
+    sleep(hour - SECOND / 10).await;
+    assert!(member.get("near").await.unwrap().is_some());
+    sleep(SECOND / 5).await;
+    assert_eq!(member.get("near").await, Ok(None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn restarts_of_all_members_delay_a_long_lease_but_do_not_keep_it() {
+    let mut cluster = KvCluster::formed().await;
+    let kv = cluster.client(100);
+    kv.put_with_lease("a", "", kv.grant(200 * SECOND).await.unwrap()).await.unwrap();
+    for _ in 0..5 {
+        assert!(kv.get("a").await.unwrap().is_some());
+        sleep(44 * SECOND).await;
+        cluster.outage(SECOND).await;
+        cluster.settle().await;
+    }
+    assert_eq!(kv.get("a").await, Ok(None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn leases_are_listed_in_pages_with_their_first_keys() {
+    on_both(async |kv| {
+        let mut ids = Vec::new();
+        for number in 0..7_u8 {
+            let lease = kv.grant(60 * SECOND).await.unwrap();
+            for key in 0..9 {
+                kv.put_with_lease([&[number, key][..], &[0; 4000]].concat(), "", lease).await.unwrap();
+            }
+            ids.push(lease);
+        }
+        let leases = kv.leases().await.unwrap();
+        assert_eq!(Vec::from_iter(leases.iter().map(|lease| lease.id)), ids);
+        assert_eq!(
+            Vec::from_iter(leases[6].keys.iter().map(|key| [key[0], key[1]])),
+            Vec::from_iter((0..8).map(|key| [6, key]))
+        );
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rolling_restart_delays_a_long_lease_only_by_its_election() {
+    let mut cluster = KvCluster::formed().await;
+    sleep(60 * SECOND).await;
+    let kv = cluster.client(100);
+    let lease = kv.grant(6400 * SECOND).await.unwrap();
+    let granted = tokio::time::Instant::now();
+    sleep(40 * SECOND).await;
+    let leader = cluster.leader().unwrap();
+    for id in (1..=3).filter(|id| *id != leader).chain([leader]) {
+        quorate_kv::Handle::shutdown(&cluster.members[&id]).await;
+        cluster.crash(id);
+        cluster.start(id).await;
+        cluster.settle().await;
+        sleep(SECOND).await;
+    }
+    let lifetime = kv.time_to_live(lease).await.unwrap() + granted.elapsed();
+    assert!((6399 * SECOND..6405 * SECOND).contains(&lifetime), "{lifetime:?}");
+}

@@ -16,12 +16,13 @@ use crate::client::batch::{self, Batcher, Call, Kind};
 use crate::client::scan;
 use crate::types::error::Size;
 use crate::types::message::{
-    Command, Query, Reply, ScanPage, StoreCommand, StoreEvent, StoreQuery, accepted, unexpected,
+    Command, Query, Reply, ScanPage, StoreCommand, StoreEvent, StoreQuery, accepted, encode_put, unexpected,
 };
 use crate::types::txn::{Compare, TxnResult};
 use crate::types::wire::{self, Wire};
 use crate::{
-    Condition, Entry, Error, Keys, Lease, LeaseId, Limits, Op, Revision, Scan, Store, Txn, Usage, Watch,
+    Condition, Entry, Error, Keys, Lease, LeaseId, LeaseInfo, Limits, Op, Revision, Scan, Store, Txn, Usage,
+    Watch,
 };
 
 /// The store's API, from a [`Member`](crate::Member) or from [`connect`](Self::connect). Clones share the connection.
@@ -187,7 +188,19 @@ impl Kv {
     /// ```
     #[doc(alias = "set")]
     pub async fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<Revision, Error> {
-        Ok(self.txn(Txn::new().then(Op::put(key, value))).await?.revision)
+        self.put_bytes(key.as_ref(), value.as_ref()).await
+    }
+
+    async fn put_bytes(&self, key: &[u8], value: &[u8]) -> Result<Revision, Error> {
+        if self.is_batching {
+            return Ok(Box::pin(self.txn(Txn::new().then(Op::put(key, value)))).await?.revision);
+        }
+        Txn::check_put(key, value)?;
+        self.puts.settle().await;
+        match accepted(self.client.propose_encoded(encode_put(key, value)).await?)? {
+            Reply::Txn(result) => Ok(result.revision),
+            other => Err(unexpected(&other)),
+        }
     }
 
     /// [Encodes](crate::encode) and puts a typed value.
@@ -426,6 +439,31 @@ impl Kv {
         self.propose(Command::Revoke(lease)).await.map(drop)
     }
 
+    /// Lists all leases by ID, each with its first keys. A long list is read in pages, so it is not of one moment.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::VersionRequired`] from a server of release 0.1.3 or earlier.
+    pub async fn leases(&self) -> Result<Vec<LeaseInfo>, Error> {
+        let mut all = Vec::new();
+        let mut rest = Some(LeaseId::from(0));
+        while let Some(first) = rest {
+            match self.query(self.consistency, Query::Leases(first)).await {
+                Ok(Reply::Leases { leases, next }) => {
+                    all.extend(leases);
+                    rest = next;
+                }
+                Ok(other) => return Err(unexpected(&other)),
+                Err(Error::Client(ClientError::Codec(_))) => {
+                    let cause = "listing leases needs release 0.1.4 on the server";
+                    return Err(ClientError::VersionRequired(cause.to_owned()).into());
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(all)
+    }
+
     /// The store's revision, size and limits.
     pub async fn usage(&self) -> Result<Usage, Error> {
         match self.query(self.consistency, Query::Usage).await? {
@@ -471,7 +509,13 @@ impl Kv {
 
     pub(crate) async fn query(&self, consistency: Consistency, query: Query) -> Result<Reply, Error> {
         past_damage(|| async {
-            accepted(self.client.query_with(consistency, StoreQuery(query.clone())).await?)
+            let query = StoreQuery(query.clone());
+            accepted(if self.client.is_local() {
+                // Boxed, to keep the future of a remote call small.
+                Box::pin(self.client.query_locally(consistency, query)).await?
+            } else {
+                self.client.query_with(consistency, query).await?
+            })
         })
         .await
     }

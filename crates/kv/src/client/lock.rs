@@ -20,6 +20,7 @@
 //! ```
 
 pub mod job;
+mod key_watch;
 
 use std::pin::pin;
 use std::time::Duration;
@@ -29,6 +30,7 @@ use futures_util::future::{Either, select};
 use quorate_raft::client::Consistency;
 use tokio::time::{sleep, timeout};
 
+use self::key_watch::KeyWatch;
 use crate::types::txn::Compare;
 use crate::{Condition, Entry, Error, Keys, Kv, Lease, LeaseId, Op, Revision, Scan, Txn, Watch};
 
@@ -61,11 +63,24 @@ impl Kv {
     /// Takes a lock if no one holds it or waits for it, and returns `None` otherwise.
     pub async fn try_lock(&self, name: impl AsRef<[u8]>, ttl: Duration) -> Result<Option<Lock>, Error> {
         let queue = Queue::new(self, name);
+        // A claim that fails stands in the queue until it is revoked. If each call made one, the queue of a busy lock would
+        // never be empty.
+        let was_releasing = !self.releases.is_closed();
+        let mut holder = queue.holder().await?.0;
+        // The holder may be a guard that the caller has just dropped.
+        if holder.is_some() && was_releasing {
+            self.locks_released().await;
+            holder = queue.holder().await?.0;
+        }
+        if holder.is_some() {
+            return Ok(None);
+        }
         let claim = queue.claim(ttl).await?;
         let token = queue.kv.put_with_lease(&claim.key, "", claim.lease).await?;
         match queue.holder().await?.0 {
             Some(holder) if holder.token == token => {
-                Ok(Some(Lock { lease: self.keep_alive(claim.lease).await?, claim, token }))
+                let lease = self.keep_alive(claim.lease).await?;
+                Ok(Some(Lock { claim, lease, token, key_watch: KeyWatch::new() }))
             }
             _ => claim.revoke().await.map(|()| None),
         }
@@ -115,6 +130,7 @@ pub struct Lock {
     claim: Claim,
     lease: Lease,
     token: Revision,
+    key_watch: KeyWatch,
 }
 
 impl Lock {
@@ -136,10 +152,13 @@ impl Lock {
         &self.lease
     }
 
-    /// Returns when the lock may pass to another holder, as [`Lease::lost`] does. To take a lock away, revoke its
-    /// [lease](Holder::lease): only [`is_held`](Self::is_held) notices that its key was deleted or overwritten.
+    /// Returns when the lock may pass to another holder: when its lease is [lost](Lease::lost) or revoked, or when its key is
+    /// deleted or overwritten. It is cancel safe.
+    ///
+    /// The next holder can start a moment before this one learns of a revocation or a deletion, so guard writes with
+    /// [`is_held`](Self::is_held).
     pub async fn lost(&self) {
-        self.lease.lost().await;
+        select(pin!(self.lease.lost()), pin!(self.key_watch.lost(&self.claim))).await;
     }
 
     /// Continues after [`lost`](Self::lost), with the same token, if the lock has not passed on.
@@ -149,6 +168,7 @@ impl Lock {
     /// As for [`Lease::resume`].
     pub async fn resume(&mut self) -> Result<(), Error> {
         self.guarded(Txn::new()).await?;
+        self.key_watch = KeyWatch::new();
         self.lease.resume().await
     }
 
@@ -297,7 +317,8 @@ impl Queue {
             Either::Left((token, _)) => token?,
             Either::Right((error, _)) => return Err(error),
         };
-        Ok(Lock { lease: through_outages(|| self.kv.keep_alive(claim.lease)).await?, claim, token })
+        let lease = through_outages(|| self.kv.keep_alive(claim.lease)).await?;
+        Ok(Lock { claim, lease, token, key_watch: KeyWatch::new() })
     }
 
     async fn wait_for_turn(&self, claim: &Claim, value: &[u8]) -> Result<Revision, Error> {

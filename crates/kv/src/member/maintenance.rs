@@ -5,7 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use quorate_raft::error::StartError;
-use quorate_raft::status::RoleKind;
+use quorate_raft::status::{RoleKind, Status};
 use quorate_raft::{Handle, Node};
 use tokio::time::{Instant, sleep};
 
@@ -42,6 +42,40 @@ impl Maintenance {
         }
     }
 
+    /// Sets the history's limit once in each term that this member leads.
+    pub(super) async fn limit_history(&self, bytes: u64) {
+        let mut finished_term = 0;
+        while !self.node.health().is_err_and(|why| why.is_stopped()) {
+            let leads = |status: &Status| status.role == RoleKind::Leader && status.term > finished_term;
+            let Ok(status) = self.node.wait(leads).await else { return };
+            match self.set_history_bytes_max(bytes).await {
+                Ok(()) => finished_term = status.term,
+                Err(error) => {
+                    tracing::warn!(node = %self.node.id(), %error, "the history's limit is not set yet");
+                    sleep(RETRY_PAUSE).await;
+                }
+            }
+        }
+    }
+
+    async fn set_history_bytes_max(&self, bytes: u64) -> io::Result<()> {
+        let usage = self.node.read(Store::usage).await.map_err(io::Error::other)?;
+        if usage.limits.history_bytes_max != bytes {
+            self.commit_version().await?;
+            let command = Command::ChangeLimits { bytes_max: None, history_bytes_max: Some(bytes) };
+            self.node.propose(StoreCommand(command)).await.map_err(io::Error::other)?;
+        }
+        Ok(())
+    }
+
+    /// It runs only when a command needs it, so that other clusters can still go back to release 0.1.2.
+    async fn commit_version(&self) -> io::Result<()> {
+        if self.may_commit_version && self.node.status().application_version < APPLICATION_VERSION {
+            self.node.commit_version(APPLICATION_VERSION).await.map_err(io::Error::other)?;
+        }
+        Ok(())
+    }
+
     pub(super) async fn reclaim_space(&self) -> io::Result<()> {
         let usage = self.node.read(Store::usage).await.map_err(io::Error::other)?;
         if usage.history_bytes > usage.limits.history_bytes_max {
@@ -64,10 +98,7 @@ impl Maintenance {
 
     /// Drops the history that precedes `before` or is over its limit, in steps that let other writes pass.
     async fn compact(&self, before: Revision) -> io::Result<()> {
-        // Only now, so that a cluster that never compacts can still go back to release 0.1.2.
-        if self.may_commit_version && self.node.status().application_version < APPLICATION_VERSION {
-            self.node.commit_version(APPLICATION_VERSION).await.map_err(io::Error::other)?;
-        }
+        self.commit_version().await?;
         let mut bytes = u64::MAX;
         loop {
             self.node.propose(StoreCommand(Command::Compact(before))).await.map_err(io::Error::other)?;
@@ -114,3 +145,4 @@ const MARKS: u32 = 16;
 const MARK_INTERVAL_MIN: Duration = Duration::from_millis(100);
 const MARK_INTERVAL_MAX: Duration = Duration::from_secs(24 * 3600);
 const STALL_MAX: Duration = Duration::from_secs(30);
+const RETRY_PAUSE: Duration = Duration::from_secs(5);

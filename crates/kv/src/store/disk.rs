@@ -9,19 +9,22 @@ pub(crate) mod offline;
 mod overlay;
 #[cfg(test)]
 mod tests;
+mod writer;
 
+use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::thread::{self, JoinHandle};
+use std::sync::mpsc::TryRecvError;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
-use quorate_raft::state_machine::Checkpoint;
+use quorate_raft::state_machine::{Checkpoint, Flush};
 
 use self::compat::Format1;
 use self::files::{Files, Format, Locked};
 use self::layout::Redb;
 use self::overlay::Overlay;
+use self::writer::{Write, Writer, Written};
 use super::buffer::Buffer;
 use super::damage::Damage;
 use super::rows::END;
@@ -31,8 +34,11 @@ use super::tables::{BUFFER_BYTES, Database, Layer, Rows, View, WRONG_DIGEST};
 ///
 /// The fields are dropped in order, and the transactions must end before the database.
 pub(super) struct Disk {
-    /// The write in progress, which returns the view after it.
-    writing: Option<JoinHandle<io::Result<Arc<dyn View>>>>,
+    /// `None` until the next write, at first and after a failure. The mutex only makes it `Sync`.
+    writer: Mutex<Option<Writer>>,
+    /// The changes that the writer has yet to report, oldest first.
+    unwritten: VecDeque<Arc<Buffer>>,
+    /// Those changes over the file's rows.
     view: Arc<dyn View>,
     /// `None` if the file is too damaged to open.
     current: Option<Arc<Redb>>,
@@ -40,22 +46,27 @@ pub(super) struct Disk {
     restored: Option<Redb>,
     /// The next row of a pass that tells whether a bad page is in use, and the extra bytes to read to keep up with writes.
     recheck: Option<(Bytes, usize)>,
+    /// Whether the file lacks the changes of a failed write, so that no later write may reach it.
+    has_failed: bool,
     damage: Damage,
     cache_bytes: usize,
-    files: Files,
+    files: Arc<Files>,
 }
 
 impl Disk {
     /// Also returns the digest. Corruption is no error here: the view reports it.
     pub(super) fn open(path: &Path, cache_bytes: usize) -> io::Result<(Self, u64)> {
-        let (files, damage, cache_bytes) = (Files::lock(path)?, Damage::of(path), cache_bytes / CACHE_SHARE);
+        let (files, damage, cache_bytes) =
+            (Arc::new(Files::lock(path)?), Damage::of(path), cache_bytes / CACHE_SHARE);
         let view = Arc::new(Unopened(damage.clone()));
         let mut disk = Self {
-            writing: None,
+            writer: Mutex::default(),
+            unwritten: VecDeque::new(),
             view,
             current: None,
             restored: None,
             recheck: None,
+            has_failed: false,
             damage,
             cache_bytes,
             files,
@@ -70,12 +81,12 @@ impl Disk {
     }
 
     pub(super) fn has_held_data(&self) -> bool {
-        self.files.has_held_data
+        self.files.has_held_data()
     }
 
     fn load(&mut self) -> io::Result<u64> {
         let file = Locked::exclusive(&self.files.path)?;
-        match file.format(self.files.was_marked, self.files.has_held_data, &self.damage)? {
+        match file.format(self.files.was_marked, self.files.has_held_data(), &self.damage)? {
             Format::Empty => self.install(self.create()?, 0, None)?,
             Format::One => {
                 let old = Format1::open(Overlay::new(file, None)?, &self.damage)?;
@@ -105,6 +116,7 @@ impl Disk {
 
     fn adopt(&mut self, new: Redb) -> io::Result<()> {
         (self.view, self.damage, self.recheck) = (new.view()?, new.damage.clone(), None);
+        self.has_failed = false;
         if let Some(old) = self.current.replace(Arc::new(new)).and_then(Arc::into_inner) {
             old.close_after_views();
         }
@@ -115,18 +127,37 @@ impl Disk {
         self.current.as_ref().ok_or_else(|| self.damage.report(UNOPENED))
     }
 
-    fn finish_write(&mut self) -> io::Result<()> {
-        let Some(writing) = self.writing.take() else { return Ok(()) };
-        let panicked = |_| self.damage.explain(io::Error::other("the database's writer has panicked"));
-        self.view = writing.join().map_err(panicked)??;
-        self.files.mark()
+    fn writer(&mut self) -> &mut Option<Writer> {
+        self.writer.get_mut().unwrap_or_else(PoisonError::into_inner)
     }
-}
 
-impl Drop for Disk {
-    /// Releases the file before it returns. The log still has what a failed write held.
-    fn drop(&mut self) {
-        let _ = self.finish_write();
+    /// Waits until at most `count` writes are left.
+    fn wait_for_writes(&mut self, count: usize) -> io::Result<()> {
+        while self.unwritten.len() > count {
+            let written = self.writer().as_ref().and_then(|writer| writer.results.recv().ok());
+            let written = written.unwrap_or_else(|| Err(writer::stopped(&self.damage)));
+            drop(self.take_result(written)?);
+        }
+        Ok(())
+    }
+
+    /// Puts the later changes over the result of the oldest write, and returns the earlier view.
+    fn take_result(&mut self, written: Written) -> io::Result<Arc<dyn View>> {
+        let mut view = match written {
+            Ok(view) => view,
+            Err(error) => {
+                // The node now stops or restores a snapshot. Until then, the view keeps the changes.
+                *self.writer() = None;
+                self.unwritten.clear();
+                self.has_failed = true;
+                return Err(error);
+            }
+        };
+        self.unwritten.pop_front();
+        for changes in &self.unwritten {
+            view = Arc::new(Layer { changes: Arc::clone(changes), below: Some(view) });
+        }
+        Ok(std::mem::replace(&mut self.view, view))
     }
 }
 
@@ -139,31 +170,61 @@ impl Database for Disk {
         self.current()?.head()?.1.map(|stored| Checkpoint::from_bytes(&stored)).transpose()
     }
 
-    fn write(&mut self, changes: Buffer, digest: u64, checkpoint: &Checkpoint, sync: bool) -> io::Result<()> {
-        self.finish_write()?;
-        let (changes, checkpoint) = (Arc::new(changes), checkpoint.to_bytes());
+    fn start_write(&mut self, changes: Buffer, digest: u64, checkpoint: &Checkpoint) -> io::Result<Flush> {
+        let checkpoint = checkpoint.to_bytes();
         if let Some(restored) = self.restored.take() {
             debug_assert!(changes.range(&[], END).next().is_none(), "a commit follows a restore");
-            return self.install(restored, digest, Some(&checkpoint)).and_then(|()| self.files.mark());
+            debug_assert!(self.unwritten.is_empty(), "a restore waits for the writes");
+            self.install(restored, digest, Some(&checkpoint))?;
+            return self.files.mark().map(|()| Flush::done());
+        }
+        self.wait_for_writes(WRITES_MAX - 1)?;
+        if self.has_failed {
+            return Err(writer::stopped(&self.damage));
         }
         if let Some((_, extra)) = &mut self.recheck {
             *extra = BUFFER_BYTES;
         }
+        let changes = Arc::new(changes);
         self.view = Arc::new(Layer { changes: Arc::clone(&changes), below: Some(Arc::clone(&self.view)) });
-        let file = Arc::clone(self.current()?);
-        let write = move || file.write(&changes, digest, Some(&checkpoint)).and_then(|()| file.view());
-        self.writing = Some(thread::Builder::new().name("kv-writer".to_owned()).spawn(write)?);
-        if sync { self.finish_write() } else { Ok(()) }
+        let write =
+            Write { file: Arc::clone(self.current()?), changes: Arc::clone(&changes), digest, checkpoint };
+        let writer = match self.writer().take() {
+            Some(writer) => writer,
+            None => Writer::start(Arc::clone(&self.files))?,
+        };
+        let flush = self.writer().insert(writer).write(write);
+        self.unwritten.push_back(changes);
+        Ok(flush)
+    }
+
+    fn is_writing(&self) -> bool {
+        !self.unwritten.is_empty()
+    }
+
+    fn finish_writes(&mut self) -> io::Result<()> {
+        self.wait_for_writes(0)
     }
 
     fn poll(&mut self) -> io::Result<()> {
-        if self.writing.as_ref().is_some_and(JoinHandle::is_finished) { self.finish_write() } else { Ok(()) }
+        while self.is_writing() {
+            let written = match self.writer().as_ref().map(|writer| writer.results.try_recv()) {
+                Some(Ok(written)) => written,
+                Some(Err(TryRecvError::Empty)) => break,
+                Some(Err(TryRecvError::Disconnected)) | None => Err(writer::stopped(&self.damage)),
+            };
+            let earlier = self.take_result(written)?;
+            if let Some(writer) = self.writer() {
+                writer.free(earlier);
+            }
+        }
+        Ok(())
     }
 
     fn replace(&mut self, rows: Rows<'_>) -> io::Result<u64> {
         self.restored = None;
         // A damaged file is kept and counted, even if a restart has forgotten its damage.
-        let verified = self.finish_write().and_then(|()| self.current()?.verify());
+        let verified = self.finish_writes().and_then(|()| self.current()?.verify());
         if self.damage.check().is_ok() {
             verified?;
         } else {
@@ -192,8 +253,10 @@ impl Database for Disk {
     }
 
     fn scrub(&mut self, bytes: usize) -> io::Result<bool> {
+        // An idle store has no commit that would free a buffer that it wrote because that was full.
+        self.poll()?;
         if let Some((next, extra)) = self.recheck.clone() {
-            self.finish_write()?;
+            self.finish_writes()?;
             self.recheck = self.current()?.reread(&next, bytes.saturating_add(extra))?.map(|next| (next, 0));
         } else if self.current()?.blocks.scrub(bytes)? {
             self.recheck = self.current()?.blocks.take_bad_page().then(Default::default);
@@ -221,6 +284,8 @@ impl View for Unopened {
     }
 }
 
+/// A flush for Raft can queue behind the write of a full buffer.
+const WRITES_MAX: usize = 2;
 const UNOPENED: &str = "the file does not open";
 const FOREIGN: &str = "the file belongs to another program, or to a newer release of quorate-kv";
 /// Several threads fill the cache, and an allocator keeps what each has freed for that thread. With glibc, the cache

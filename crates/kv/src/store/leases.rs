@@ -8,11 +8,21 @@ use quorate_raft::ApplyContext;
 
 use super::rows::{self, ATTACHED, LEASES, LeaseRecord, OVERHEAD_BYTES, Record, RecordHead, numbered_row};
 use super::state::State;
-use super::tables::View;
+use super::tables::{Rows, View};
 use crate::LeaseId;
 use crate::types::error::{Refusal, Size};
+use crate::types::lease_info::LeaseInfo;
 use crate::types::message::Reply;
 use crate::types::wire;
+
+/// When the next lease ends, unless it is renewed.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Expiry {
+    /// On the replicated monotonic clock.
+    pub(crate) deadline: Duration,
+    /// From the last command on.
+    pub(crate) remaining: Duration,
+}
 
 impl State {
     pub(super) fn grant(&mut self, ttl: Duration, context: &ApplyContext) -> Result<Reply, Refusal> {
@@ -51,11 +61,11 @@ impl State {
     pub(super) fn revoke(&mut self, id: LeaseId) -> Result<u64, Refusal> {
         let lease = self.lease(id)?;
         self.atomically(|state| {
-            let next = u64::from(id).saturating_add(1);
-            let attached =
-                state.tables.range(&numbered_row(ATTACHED, id, &[]), &numbered_row(ATTACHED, next, &[]))?;
-            for (row, _) in attached.collect::<Result<Vec<_>, _>>()? {
-                state.write(Bytes::copy_from_slice(rows::split_numbered(&row)?.1), None)?;
+            let attached = state.attached(id)?.collect::<Result<Vec<_>, _>>()?;
+            for (row, _) in attached {
+                let (_, key) = rows::split_numbered(&row)?;
+                state.note_cleared(key, key);
+                state.write(key, None)?;
             }
             state.set_lease(id, None)?;
             (state.usage.leases, state.usage.bytes) =
@@ -78,9 +88,41 @@ impl State {
         Ok(())
     }
 
-    /// The time from the last command to the next expiry.
-    pub(super) fn until_expiry(&self) -> Option<Duration> {
-        self.deadlines.first().map(|(deadline, _)| deadline.saturating_sub(self.now))
+    pub(super) fn next_expiry(&self) -> Option<Expiry> {
+        let &(deadline, _) = self.deadlines.first()?;
+        Some(Expiry { deadline, remaining: deadline.saturating_sub(self.now) })
+    }
+
+    /// One page of the leases, from the ID `first` on.
+    pub(super) fn list_leases(&self, first: LeaseId) -> Result<Reply, Refusal> {
+        let mut leases = Vec::new();
+        let mut bytes = 0;
+        for row in self.tables.range(&numbered_row(LEASES, first, &[]), &[LEASES + 1])? {
+            let (row, value) = row?;
+            let id = LeaseId::from(rows::split_numbered(&row)?.0);
+            if bytes >= LISTED_BYTES_MAX {
+                return Ok(Reply::Leases { leases, next: Some(id) });
+            }
+            let mut keys = Vec::new();
+            for row in self.attached(id)?.take(LeaseInfo::KEYS_MAX) {
+                keys.push(Bytes::copy_from_slice(rows::split_numbered(&row?.0)?.1));
+            }
+            bytes += OVERHEAD_BYTES + keys.iter().map(|key| rows::cost(key, &[])).sum::<u64>();
+            let lease = rows::decode::<LeaseRecord>(value)?;
+            leases.push(LeaseInfo {
+                id,
+                ttl: lease.ttl,
+                remaining: lease.deadline.saturating_sub(self.now),
+                keys,
+            });
+        }
+        Ok(Reply::Leases { leases, next: None })
+    }
+
+    /// The rows that name a lease's keys.
+    fn attached(&self, id: LeaseId) -> std::io::Result<Rows<'_>> {
+        let next = u64::from(id).saturating_add(1);
+        self.tables.range(&numbered_row(ATTACHED, id, &[]), &numbered_row(ATTACHED, next, &[]))
     }
 
     pub(super) fn attach(&mut self, key: &[u8], record: &Record) -> Result<(), Refusal> {
@@ -131,3 +173,5 @@ pub(super) fn unix_micros(context: &ApplyContext) -> u64 {
 const TTL: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_secs(365 * 24 * 3600);
 /// A command revokes no further lease once it has deleted this much.
 const EXPIRED_BYTES: u64 = 128 << 10;
+/// A page of leases ends once it has this much.
+const LISTED_BYTES_MAX: u64 = 128 << 10;

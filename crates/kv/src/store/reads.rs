@@ -32,6 +32,7 @@ impl State {
             Query::Originals { keys, from, revision, has_values } => {
                 self.originals(&keys, from, revision, has_values).map(Reply::Replacements)
             }
+            Query::Leases(first) => self.list_leases(first),
             Query::Usage => Ok(Reply::Usage(self.visible_usage())),
         }
     }
@@ -65,14 +66,14 @@ impl State {
         if revision > current {
             return Err(Refusal::FutureRevision { requested: revision, current });
         }
-        let ((start, end), mut page, mut entries) = (rows::bounds(keys), Page::default(), Vec::new());
-        for row in self.tables.range(&start, &end)? {
-            let (row, value) = row?;
+        let mut page = Page::default();
+        let mut entries = Vec::new();
+        let mut records = self.tombstones.records(&self.tables, keys, revision)?;
+        while let Some((row, mut record)) = records.next()? {
             let key = Bytes::copy_from_slice(&row[1..]);
             if page.is_full() || entries.len() as u64 >= limit.max(1) {
                 return Ok(ScanPage { current, entries, next: Some(key) });
             }
-            let mut record = rows::decode::<Record>(value)?;
             // Each change holds the record that it replaced.
             while record.mod_revision > revision {
                 record = history::replaced(&self.tables, record.mod_revision, &key)?;

@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use super::row_key::RowKey;
 use super::tables::invalid;
 use crate::types::wire::{self, Wire, wire_struct};
-use crate::{Change, Entry, Keys, LeaseId, Revision};
+use crate::{Change, Entry, Keys, LeaseId, Revision, Usage};
 
 /// A lease and a key, to nothing.
 pub(super) const ATTACHED: u8 = b'a';
@@ -20,7 +20,7 @@ pub(super) const HISTORY: u8 = b'h';
 pub(super) const KEYS: u8 = b'k';
 /// A lease, to its [`LeaseRecord`].
 pub(super) const LEASES: u8 = b'l';
-/// The store's counters and limits.
+/// The store's [`Meta`].
 pub(super) const META: &[u8] = b"m";
 /// The last [`Advance`].
 pub(super) const ADVANCED: &[u8] = b"r";
@@ -85,6 +85,16 @@ impl RecordHead {
     }
 }
 
+/// The store's counters and limits.
+pub(super) struct Meta {
+    pub(super) usage: Usage,
+    pub(super) last_lease: u64,
+    /// The replicated monotonic clock at the last command.
+    pub(super) now: Duration,
+}
+
+wire_struct!(Meta { usage, last_lease, now });
+
 pub(super) struct LeaseRecord {
     pub(super) ttl: Duration,
     /// On the replicated monotonic clock.
@@ -124,6 +134,11 @@ pub(super) fn hash(key: &[u8], value: &[u8]) -> u64 {
 
 pub(super) fn key_row(key: &[u8]) -> RowKey {
     RowKey::concat(&[KEYS], key)
+}
+
+/// The least key above `row`.
+pub(super) fn successor(row: &[u8]) -> RowKey {
+    RowKey::concat(row, &[0])
 }
 
 /// The number is big-endian, so that rows sort by it.

@@ -6,17 +6,72 @@ use bytes::Bytes;
 
 use super::history::{self, HistoryRecord, HistoryRow};
 use super::row_key::RowKey;
-use super::rows::{self, END, HISTORY, Record, numbered_row};
+use super::rows::{self, END, HISTORY, KEYS, META, Meta, Record, numbered_row};
 use super::tables::{Rows, View, WRONG_DIGEST, invalid};
+use crate::Revision;
 use crate::types::wire;
 
+/// How much of the history a snapshot has.
+#[derive(Clone, Copy)]
+pub(super) enum History {
+    Whole,
+    /// What a compaction up to this revision would leave.
+    From(Revision),
+}
+
+/// Turns rows into those that a compaction would leave. It must see all rows, in order.
+struct Compaction {
+    oldest: Revision,
+    /// The cost of the history's rows that it has kept.
+    history_bytes: u64,
+}
+
+impl Compaction {
+    fn apply(&mut self, key: &[u8], value: Bytes) -> io::Result<Option<Bytes>> {
+        if key == META {
+            let mut meta = rows::decode::<Meta>(value)?;
+            meta.usage.oldest_revision = meta.usage.oldest_revision.max(self.oldest);
+            meta.usage.history_bytes = self.history_bytes;
+            return Ok(Some(wire::encode(&meta)));
+        }
+        let is_kept = match key.first() {
+            Some(&HISTORY) if rows::split_numbered(key)?.0 < self.oldest => false,
+            Some(&HISTORY) => {
+                self.history_bytes += HistoryRecord::decode_head(&value)?.cost(key);
+                true
+            }
+            Some(&KEYS) => {
+                let record = rows::decode::<Record>(value.clone())?;
+                record.exists() || record.mod_revision >= self.oldest
+            }
+            _ => true,
+        };
+        Ok(is_kept.then_some(value))
+    }
+}
+
 /// Writes all rows, and the end mark only if they match `digest`. It holds about `batch_bytes` of the history at a time.
-pub(super) fn write(view: &dyn View, digest: u64, batch_bytes: u64, out: &mut dyn Write) -> io::Result<()> {
+pub(super) fn write(
+    view: &dyn View,
+    digest: u64,
+    history: History,
+    batch_bytes: u64,
+    out: &mut dyn Write,
+) -> io::Result<()> {
+    let mut compaction = match history {
+        History::Whole => None,
+        History::From(oldest) => Some(Compaction { oldest, history_bytes: 0 }),
+    };
     out.write_all(MAGIC)?;
     let (mut sum, mut batch, mut batched) = (0u64, Vec::new(), 0);
     for row in view.range(&[], END)? {
         let (key, value) = row?;
         sum = sum.wrapping_add(rows::hash(&key, &value));
+        let kept = match &mut compaction {
+            Some(compaction) => compaction.apply(&key, value)?,
+            None => Some(value),
+        };
+        let Some(value) = kept else { continue };
         let is_history = key.starts_with(&[HISTORY]);
         if batched >= batch_bytes || (batched > 0 && !is_history) {
             write_history(view, std::mem::take(&mut batch), out)?;

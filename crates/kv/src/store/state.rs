@@ -8,15 +8,18 @@ use bytes::Bytes;
 use quorate_transport::Scratch;
 
 use super::history::HistoryRecord;
+use super::row_key::RowKey;
 use super::rows::{
-    self, ADVANCED, Advance, HISTORY, LEASES, LeaseRecord, META, Record, RecordHead, key_row, numbered_row,
+    self, ADVANCED, Advance, HISTORY, LEASES, LeaseRecord, META, Meta, Record, RecordHead, key_row,
+    numbered_row,
 };
 use super::tables::{Tables, View};
+use super::tombstones::{Span, Tombstones};
 use crate::types::error::{Refusal, Size};
 use crate::types::message::{BATCH_CALLS_MAX, Reply};
 use crate::types::txn::{Kind, OpResult, TxnResult};
 use crate::types::wire::{self, Packed, Wire};
-use crate::{Change, Condition, Entry, Keys, LeaseId, Limits, Revision, Txn, Usage};
+use crate::{Condition, Entry, Keys, LeaseId, Limits, Revision, Txn, Usage};
 
 pub(super) struct State {
     pub(super) tables: Tables,
@@ -28,7 +31,17 @@ pub(super) struct State {
     /// An index of the leases, which is rebuilt at a start.
     pub(super) deadlines: BTreeSet<(Duration, LeaseId)>,
     /// The changes of the current command.
-    pub(super) changes: Vec<Change>,
+    pub(super) changes: Vec<Written>,
+    pub(super) tombstones: Tombstones,
+    /// The rows that the open revision has left without a live key.
+    cleared: Vec<Span>,
+}
+
+/// A change, as the store holds it. It becomes an event only for a watch.
+pub(super) struct Written {
+    pub(super) row: RowKey,
+    /// The encoded [`Record`], which shares its bytes with the row.
+    pub(super) record: Bytes,
 }
 
 impl State {
@@ -44,14 +57,18 @@ impl State {
             now: Duration::ZERO,
             deadlines: BTreeSet::new(),
             changes: Vec::new(),
+            tombstones: Tombstones::default(),
+            cleared: Vec::new(),
         }
     }
 
     /// Reads the counters and the leases from the tables.
     pub(super) fn load(&mut self) -> io::Result<()> {
         *self = Self::new(std::mem::take(&mut self.tables));
-        if let Some(meta) = self.get(META)? {
-            (self.usage, (self.last_lease, self.now)) = meta;
+        if let Some(meta) = self.get::<Meta>(META)? {
+            self.usage = meta.usage;
+            self.last_lease = meta.last_lease;
+            self.now = meta.now;
         }
         self.advanced = self.get(ADVANCED)?.unwrap_or_default();
         for row in self.tables.range(&[LEASES], &[LEASES + 1])? {
@@ -63,7 +80,7 @@ impl State {
     }
 
     pub(super) fn save(&mut self) -> io::Result<()> {
-        let meta = wire::encode(&(self.usage, (self.last_lease, self.now)));
+        let meta = wire::encode(&Meta { usage: self.usage, last_lease: self.last_lease, now: self.now });
         self.tables.set(META.into(), Some(meta)).map(|()| self.tables.keep())
     }
 
@@ -88,10 +105,15 @@ impl State {
         if result.is_err() {
             self.tables.undo();
             self.changes.truncate(first);
+            self.cleared.clear();
             self.usage = before;
         } else if self.changes.len() > first {
-            self.changes[first..].sort_by(|a, b| a.key.cmp(&b.key));
+            self.changes[first..].sort_by(|a, b| a.row.cmp(&b.row));
             self.usage.revision += 1;
+            for span in self.cleared.drain(..) {
+                self.tombstones.note_deletion(&self.tables, span)?;
+            }
+            self.tombstones.sweep(self.usage.oldest_revision);
             self.compact(self.usage.history_bytes - before.history_bytes)?;
         }
         self.tables.keep();
@@ -112,12 +134,16 @@ impl State {
                     Ok(OpResult { count: entries.len() as u64, entries })
                 }
                 Kind::Put { key, value, lease } => state
-                    .write(key, Some((value, lease)))
+                    .write(&key, Some((value, lease)))
                     .map(|()| OpResult { entries: Vec::new(), count: 1 }),
                 Kind::Delete(keys) => {
                     let entries = state.entries(&keys, Size::Deletions, &mut deleted)?;
                     let count = entries.len() as u64;
-                    entries.into_iter().try_for_each(|entry| state.write(entry.key, None))?;
+                    if let (Some(first), Some(last)) = (entries.first(), entries.last()) {
+                        // The rest of the branch cannot put a key between the two.
+                        state.note_cleared(&first.key, &last.key);
+                    }
+                    entries.into_iter().try_for_each(|entry| state.write(&entry.key, None))?;
                     Ok(OpResult { entries: Vec::new(), count })
                 }
             };
@@ -153,10 +179,10 @@ impl State {
 
     /// All current entries of `keys`. Their cost is added to `total`, which must stay within `limit`.
     fn entries(&self, keys: &Keys, limit: Size, total: &mut u64) -> Result<Vec<Entry>, Refusal> {
-        let ((start, end), mut entries) = (rows::bounds(keys), Vec::new());
-        for row in self.tables.range(&start, &end)? {
-            let (row, value) = row?;
-            let (key, record) = (Bytes::copy_from_slice(&row[1..]), rows::decode::<Record>(value)?);
+        let mut entries = Vec::new();
+        let mut records = self.tombstones.records(&self.tables, keys, self.usage.revision)?;
+        while let Some((row, record)) = records.next()? {
+            let key = Bytes::copy_from_slice(&row[1..]);
             *total += record.cost(&key);
             limit.check(*total)?;
             entries.extend(record.entry(key));
@@ -164,11 +190,21 @@ impl State {
         Ok(entries)
     }
 
+    /// Notes that the open revision deletes all keys from `first` to `last`.
+    pub(super) fn note_cleared(&mut self, first: &[u8], last: &[u8]) {
+        // Without a history, the next revision removes the tombstones.
+        if self.usage.limits.history_bytes_max > 0 {
+            let end = rows::successor(&key_row(last));
+            self.cleared.push(Span { start: key_row(first), end, newest: self.usage.revision + 1 });
+        }
+    }
+
     /// Puts a key or deletes an existing one, in the next revision.
-    pub(super) fn write(&mut self, key: Bytes, put: Option<(Bytes, Option<LeaseId>)>) -> Result<(), Refusal> {
+    pub(super) fn write(&mut self, key: &[u8], put: Option<(Bytes, Option<LeaseId>)>) -> Result<(), Refusal> {
         let revision = self.usage.revision + 1;
-        let (old, new, change, replaced) = self.tables.update(key_row(&key), |stored| {
-            let old = stored.map(|stored| RecordHead::decode(&key, stored)).transpose()?.unwrap_or_default();
+        let row = key_row(key);
+        let (old, new, change, replaced, record) = self.tables.update(row.clone(), |stored| {
+            let old = stored.map(|stored| RecordHead::decode(key, stored)).transpose()?.unwrap_or_default();
             let new = match put {
                 Some((value, lease)) => {
                     let create_revision = if old.version > 0 { old.create_revision } else { revision };
@@ -180,17 +216,20 @@ impl State {
             // In a snapshot, the option's flag takes the place of the second record's version byte.
             let change = HistoryRecord::new(encoded.len() + stored.map_or(1, <[u8]>::len), &new, None);
             let replaced = change.encode_replacing(stored);
-            Ok((encoded, (old, new, change, replaced)))
+            Ok((encoded.clone(), (old, new, change, replaced, encoded)))
         })?;
-        let change_row = numbered_row(HISTORY, revision, &key);
-        self.detach(&key, &old)?;
-        self.attach(&key, &new)?;
+        if old.version == 0 {
+            self.tombstones.note_creation(&row);
+        }
+        let change_row = numbered_row(HISTORY, revision, key);
+        self.detach(key, &old)?;
+        self.attach(key, &new)?;
         let usage = &mut self.usage;
         usage.keys = usage.keys + u64::from(new.exists()) - u64::from(old.version > 0);
-        usage.bytes = usage.bytes + new.cost(&key) - old.cost;
+        usage.bytes = usage.bytes + new.cost(key) - old.cost;
         usage.history_bytes += change.cost(&change_row);
         self.tables.append_history(change_row, replaced);
-        self.changes.push(new.change(key));
+        self.changes.push(Written { row, record });
         Ok(())
     }
 

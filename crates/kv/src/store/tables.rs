@@ -5,7 +5,7 @@ use std::io::{self, Read};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_raft::state_machine::{Checkpoint, SnapshotWriter};
+use quorate_raft::state_machine::{Checkpoint, Flush, SnapshotWriter};
 
 use super::buffer::Buffer;
 use super::damage::Damage;
@@ -19,14 +19,18 @@ pub(super) trait Database: Send + Sync {
     /// The rows as of the last write.
     fn view(&self) -> &Arc<dyn View>;
     fn checkpoint(&self) -> io::Result<Option<Checkpoint>>;
-    /// Stores the changes with their digest and checkpoint, atomically. It waits for the previous write, and with `sync`
-    /// for this one.
-    fn write(&mut self, changes: Buffer, digest: u64, checkpoint: &Checkpoint, sync: bool) -> io::Result<()>;
+    /// Starts to store the changes with their digest and checkpoint, atomically and after the earlier writes. The view has
+    /// them at once.
+    fn start_write(&mut self, changes: Buffer, digest: u64, checkpoint: &Checkpoint) -> io::Result<Flush>;
+    /// Whether a write had not finished at the last [`poll`](Self::poll).
+    fn is_writing(&self) -> bool;
+    /// Waits until all writes are durable.
+    fn finish_writes(&mut self) -> io::Result<()>;
     /// Frees the changes of a write that has finished, or returns its error.
     fn poll(&mut self) -> io::Result<()>;
-    /// Replaces all rows, together with the next write, which must sync. Returns their digest.
+    /// Replaces all rows, together with the next write. Returns their digest.
     fn replace(&mut self, rows: Rows<'_>) -> io::Result<u64>;
-    /// Copies the rows of the last write, which must have synced, to a new file. After the inner error the old file stays in use.
+    /// Copies the rows of the last write, which must have finished, to a new file. After the inner error the old file stays in use.
     fn rewrite(&mut self) -> io::Result<io::Result<()>>;
     fn diverged_backup_path(&self, index: u64) -> io::Result<std::path::PathBuf>;
     /// Rereads about `bytes` of what a cache may hide from the view. Returns true at the end of a pass.
@@ -51,6 +55,8 @@ pub(super) struct Tables {
     buffer: Buffer,
     /// The bytes that were set since the buffer was last written.
     buffered: usize,
+    /// Whether the buffer is full while an earlier one is being written. The next commit waits for that.
+    pub(super) must_wait: bool,
     pub(super) database: Option<Box<dyn Database>>,
     /// What the current command has replaced in the buffer, and what that added to the digest.
     undo: Vec<(RowKey, Option<Option<Bytes>>, u64)>,
@@ -223,16 +229,35 @@ impl Tables {
         }
     }
 
-    /// Raft's log can replay what is only in the buffer, so that is written when it is full or must be durable.
-    pub(super) fn commit(&mut self, checkpoint: &Checkpoint, sync: bool) -> io::Result<()> {
-        match &mut self.database {
-            Some(database) if sync || self.buffered >= BUFFER_BYTES => {
-                self.buffered = 0;
-                database.write(std::mem::take(&mut self.buffer), self.digest, checkpoint, sync)
-            }
-            Some(database) => database.poll(),
-            None => Ok(()),
+    /// Raft's log can replay what is only in the buffer, so a commit writes the buffer only once that is full.
+    pub(super) fn commit(&mut self, checkpoint: &Checkpoint) -> io::Result<()> {
+        let Some(database) = &mut self.database else { return Ok(()) };
+        database.poll()?;
+        if self.buffered < BUFFER_BYTES {
+            return Ok(());
         }
+        if database.is_writing() && !self.must_wait {
+            // This commit may be running on a thread that must not block.
+            self.must_wait = true;
+            return Ok(());
+        }
+        database.finish_writes()?;
+        // A later commit or flush reports a failure.
+        self.start_flush(checkpoint).map(drop)
+    }
+
+    /// Starts to write the buffer.
+    pub(super) fn start_flush(&mut self, checkpoint: &Checkpoint) -> io::Result<Flush> {
+        let Some(database) = &mut self.database else { return Ok(Flush::done()) };
+        self.buffered = 0;
+        self.must_wait = false;
+        database.start_write(std::mem::take(&mut self.buffer), self.digest, checkpoint)
+    }
+
+    /// Writes the buffer, and waits until it is durable.
+    pub(super) fn sync(&mut self, checkpoint: &Checkpoint) -> io::Result<()> {
+        drop(self.start_flush(checkpoint)?);
+        self.database.as_mut().map_or(Ok(()), |database| database.finish_writes())
     }
 
     /// Recomputes the digest over about `bytes` more, then lets the database scrub. Returns true at the end of both.
@@ -263,10 +288,14 @@ impl Tables {
     }
 
     pub(super) fn snapshot(&self) -> SnapshotWriter {
+        self.snapshot_with(snapshot::History::Whole)
+    }
+
+    pub(super) fn snapshot_with(&self, history: snapshot::History) -> SnapshotWriter {
         let view = Layer { changes: Arc::new(self.buffer.clone()), below: self.view().cloned() };
         // In memory, a batch shares its values with the rows.
         let (digest, batch_bytes) = (self.digest, if view.below.is_some() { 2 << 20 } else { 128 << 20 });
-        SnapshotWriter::new(move |out| snapshot::write(&view, digest, batch_bytes, out))
+        SnapshotWriter::new(move |out| snapshot::write(&view, digest, history, batch_bytes, out))
     }
 
     /// With a database, the rows can be read only after the next commit.

@@ -12,7 +12,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use crate::types::error::{ClientError, Error, Refusal};
 use crate::types::txn::TxnResult;
 use crate::types::wire::{self, Packed, Reader, Wire, wire_enum, wire_struct};
-use crate::{Change, Entry, Keys, LeaseId, Limits, Revision, Txn, Usage};
+use crate::{Change, Entry, Keys, LeaseId, LeaseInfo, Limits, Revision, Txn, Usage};
 
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) enum Command {
@@ -84,12 +84,14 @@ pub(crate) enum Query {
     },
     /// A `Get` of each of these keys.
     Batch(Packed),
+    /// The leases from this ID on. Release 0.1.3 does not know it.
+    Leases(LeaseId),
 }
 
 wire_enum!(Query {
     0 => Get(key), 1 => Range { keys, revision, limit }, 2 => History { keys, from }, 3 => Usage,
     4 => Scan { keys, revision, limit, has_values, put_by }, 5 => Replacements { keys, from },
-    6 => Originals { keys, from, revision, has_values }, 7 => Batch(keys),
+    6 => Originals { keys, from, revision, has_values }, 7 => Batch(keys), 8 => Leases(first),
 });
 
 #[derive(Clone, PartialEq, Debug)]
@@ -162,6 +164,10 @@ pub(crate) enum Reply {
     Replacements(HistoryPage),
     /// The replies to the first calls of a batch. The others were not done.
     Batch(Packed),
+    Leases {
+        leases: Vec<LeaseInfo>,
+        next: Option<LeaseId>,
+    },
 }
 
 wire_enum!(Reply {
@@ -176,6 +182,7 @@ wire_enum!(Reply {
     8 => Scan(page),
     9 => Replacements(page),
     10 => Batch(replies),
+    11 => Leases { leases, next },
 });
 
 #[derive(Clone, PartialEq, Debug)]
@@ -210,7 +217,7 @@ impl Wire for Change {
 /// Defines an opaque type for Raft's traits. Serde sees it as bytes.
 macro_rules! opaque {
     ($($name:ident($inner:ty),)*) => {$(
-        #[derive(Debug)]
+        #[derive(Clone, Debug)]
         pub struct $name(pub(crate) $inner);
 
         impl Serialize for $name {
@@ -227,6 +234,7 @@ macro_rules! opaque {
 
         impl state_machine::Command for $name {
             const IS_SHORT_LIVED: bool = true;
+            const IS_CANONICAL: bool = true;
 
             fn encode(&self) -> Result<Bytes, CommandError> {
                 Ok(wire::encode(&self.0))
@@ -244,6 +252,19 @@ opaque! {
     StoreQuery(Query),
     StoreReply(Reply),
     StoreEvent(Event),
+}
+
+/// The encoding of a transaction that puts one key without a lease, made without copying the key and the value twice.
+pub(crate) fn encode_put(key: &[u8], value: &[u8]) -> Bytes {
+    let write = |out: &mut Vec<u8>| {
+        // `Command::Txn`, no condition, one operation, and `Kind::Put`.
+        out.extend_from_slice(&[0, 0, 1, 1]);
+        wire::write_bytes(key, out);
+        wire::write_bytes(value, out);
+        // No lease, and no operation in the other branch.
+        out.extend_from_slice(&[0, 0]);
+    };
+    wire::encode_with(write).into_bytes()
 }
 
 pub(crate) fn accepted(StoreReply(reply): StoreReply) -> Result<Reply, Error> {
@@ -289,7 +310,13 @@ mod tests {
         }
 
         #[test]
-        fn arbitrary_bytes_do_not_panic(rest in proptest::collection::vec(prop_oneof![0..11u8, any::<u8>()], 0..40)) {
+        fn a_lone_put_is_encoded_as_its_transaction(key: Vec<u8>, value: Vec<u8>) {
+            let command = Command::Txn(Txn::new().then(Op::put(&key, &value)));
+            prop_assert_eq!(encode_put(&key, &value), wire::encode(&command));
+        }
+
+        #[test]
+        fn arbitrary_bytes_do_not_panic(rest in proptest::collection::vec(prop_oneof![0..12u8, any::<u8>()], 0..40)) {
             let bytes = Bytes::from([&[1][..], &rest].concat());
             let _ = (wire::decode::<Command>(bytes.clone()), wire::decode::<Query>(bytes.clone()));
             prop_assert!(Packed(bytes.clone()).items().map(|item| 1 + item.len()).sum::<usize>() <= bytes.len());
@@ -323,6 +350,10 @@ mod tests {
         frozen(Event::Change(change(None)), b"\x01\0\0\x01k\x04");
         frozen(Event::Progress(300), b"\x01\x01\xac\x02");
 
+        frozen(Query::Leases(5.into()), b"\x01\x08\x05");
+        let (ttl, remaining) = (Duration::from_nanos(7), Duration::from_nanos(6));
+        let leases = vec![LeaseInfo { id: 5.into(), ttl, remaining, keys: vec![key()] }];
+        frozen(Reply::Leases { leases, next: Some(9.into()) }, b"\x01\x0b\x01\x05\x07\x06\x01\x01k\x01\x09");
         frozen(Reply::Entry(None), b"\x01\x04\0");
         let mut items = Vec::new();
         Packed::push(&key(), &mut items);

@@ -103,6 +103,15 @@ impl Txn {
         Size::Transaction.check(bytes)
     }
 
+    /// What [`check`](Self::check) says of a transaction that only puts this key.
+    pub(crate) fn check_put(key: &[u8], value: &[u8]) -> Result<(), Refusal> {
+        if key.is_empty() {
+            return Err(Refusal::EmptyKey);
+        }
+        Size::Key.check(key.len() as u64)?;
+        Size::Value.check(value.len() as u64)
+    }
+
     /// Whether it may be part of a batch. Replicas replay their logs with this rule, so it cannot change.
     pub(crate) fn is_small_put(&self) -> bool {
         let ([Op { kind: Kind::Put { key, value, .. } }], []) = (&self.then[..], &self.otherwise[..]) else {

@@ -9,11 +9,11 @@ use self::workload::{Allocated, Size, Work, count};
 #[tokio::test]
 async fn calls_allocate_within_their_budgets() {
     let budgets = [
-        (Work::PutOnDisk, false, 56.0, 19_900.0),
-        (Work::PutInMemory, false, 53.0, 19_500.0),
-        (Work::Get, false, 25.0, 10_600.0),
+        (Work::PutOnDisk, false, 46.0, 15_700.0),
+        (Work::PutInMemory, false, 43.0, 15_300.0),
+        (Work::Get, false, 23.0, 10_600.0),
         (Work::TypedWrite, false, 28.0, 13_700.0),
-        (Work::PutOnDisk, true, 35.0, 11_500.0),
+        (Work::PutOnDisk, true, 32.0, 10_000.0),
         (Work::Get, true, 8.5, 5_500.0),
     ];
     for (work, is_batching, count_max, bytes_max) in budgets {

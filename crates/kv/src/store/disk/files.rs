@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::ops::Bound::Unbounded;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use redb::backends::FileBackend;
 use redb::{BackendError, StorageBackend};
@@ -19,7 +20,8 @@ pub(super) struct Files {
     /// starts do not make a wrong path a known one.
     marker: Locked,
     pub(super) was_marked: bool,
-    pub(super) has_held_data: bool,
+    /// It protects no other memory.
+    has_held_data: AtomicBool,
 }
 
 impl Files {
@@ -29,7 +31,11 @@ impl Files {
         let was_marked = marker_length(&path)?.is_some();
         let marker = Locked::exclusive(&beside(&path, MARKER))?;
         remove(&beside(&path, PARTIAL))?;
-        Ok(Self { path, was_marked, has_held_data: marker.len()? > 0, marker })
+        Ok(Self { path, was_marked, has_held_data: (marker.len()? > 0).into(), marker })
+    }
+
+    pub(super) fn has_held_data(&self) -> bool {
+        self.has_held_data.load(Ordering::Relaxed)
     }
 
     /// Removes what a failed open has created.
@@ -41,11 +47,11 @@ impl Files {
     }
 
     /// Records that the store has a checkpoint.
-    pub(super) fn mark(&mut self) -> io::Result<()> {
-        if !self.has_held_data {
+    pub(super) fn mark(&self) -> io::Result<()> {
+        if !self.has_held_data() {
             self.marker.write(0, b"A quorate-kv store has kept its data beside this file.\n")?;
             self.marker.sync_data().and_then(|()| self.sync_names())?;
-            self.has_held_data = true;
+            self.has_held_data.store(true, Ordering::Relaxed);
         }
         Ok(())
     }
@@ -141,7 +147,12 @@ pub(super) enum Format {
 
 /// A file with a lock that also excludes redb's own, and so release 0.1.2.
 #[derive(Debug)]
-pub(super) struct Locked(FileBackend, File);
+pub(super) struct Locked {
+    backend: FileBackend,
+    file: File,
+    /// The bytes written since the last sync.
+    unsynced: AtomicUsize,
+}
 
 impl Locked {
     /// Creates the file if it is missing.
@@ -160,7 +171,9 @@ impl Locked {
     fn new(file: File, lock: fn(&FileBackend) -> Result<bool, BackendError>) -> io::Result<Self> {
         let backend = FileBackend::new(file.try_clone()?).map_err(io::Error::other)?;
         match lock(&backend) {
-            Ok(true) | Err(BackendError::Unsupported) => Ok(Self(backend, file)),
+            Ok(true) | Err(BackendError::Unsupported) => {
+                Ok(Self { backend, file, unsynced: AtomicUsize::new(0) })
+            }
             Ok(false) => Err(io::Error::new(ErrorKind::WouldBlock, "it is in use; stop its member first")),
             Err(error) => Err(io::Error::other(error)),
         }
@@ -190,7 +203,7 @@ impl Locked {
 impl StorageBackend for Locked {
     /// Fails with `NotFound` for a deleted file, to which writes would still succeed.
     fn len(&self) -> io::Result<u64> {
-        let metadata = self.1.metadata()?;
+        let metadata = self.file.metadata()?;
         #[cfg(unix)]
         if std::os::unix::fs::MetadataExt::nlink(&metadata) == 0 {
             return Err(ErrorKind::NotFound.into());
@@ -199,29 +212,34 @@ impl StorageBackend for Locked {
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.0.read(offset, out)
+        self.backend.read(offset, out)
     }
 
     fn set_len(&self, length: u64) -> io::Result<()> {
-        self.0.set_len(length)
+        self.backend.set_len(length)
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.0.sync_data()
+        self.unsynced.store(0, Ordering::Relaxed);
+        self.backend.sync_data()
     }
 
+    /// Syncs along the way, because one large sync at the end of a flush would hold up the syncs of Raft's log on the same disk.
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.0.write(offset, data)
+        if self.unsynced.fetch_add(data.len(), Ordering::Relaxed) >= UNSYNCED_BYTES_MAX {
+            self.sync_data()?;
+        }
+        self.backend.write(offset, data)
     }
 
     fn close(&self) -> io::Result<()> {
-        self.0.close()
+        self.backend.close()
     }
 }
 
 impl Medium for Locked {
     fn evict(&self, offset: u64, length: u64) {
-        quorate_wal::disk::File::evict(&self.1, offset, length);
+        quorate_wal::disk::File::evict(&self.file, offset, length);
     }
 }
 
@@ -236,3 +254,5 @@ const MARKER: &str = "marker";
 const DIVERGED: &str = "diverged-";
 const PARTIAL: &str = "partial";
 const DAMAGED_MAX: usize = 3;
+
+const UNSYNCED_BYTES_MAX: usize = 1 << 20;

@@ -195,6 +195,55 @@ fn answers_and_digests_do_not_depend_on_flushes_restores_migrations_or_the_scrub
 }
 
 #[test]
+fn answers_do_not_depend_on_flushes_in_progress_and_a_finished_one_is_in_the_file() {
+    for seed in seeds(2) {
+        let mut model = Model::new(seed);
+        let mut store = model.open();
+        for _ in 0..4 {
+            let mut flushes = Vec::new();
+            for _ in 0..1 + model.rng.index(4) {
+                model.apply(&mut store, 15).unwrap();
+                flushes.push(store.0.start_flush(&Checkpoint::default()).unwrap());
+                model.compare(&store).unwrap();
+                if model.rng.index(2) == 0 {
+                    store.0.commit(&Checkpoint::default(), false).unwrap();
+                }
+            }
+            flushes.pop().unwrap().wait().unwrap();
+            // A copy of the open file is what a crash leaves.
+            let copy = model.path.with_extension("copy");
+            fs::copy(&model.path, &copy).unwrap();
+            model.compare(&Store::open(&copy, 1 << 20).unwrap()).unwrap();
+        }
+    }
+}
+
+#[cfg(unix)]
+#[test]
+fn no_write_follows_a_failed_flush() {
+    let mut model = Model::new(1);
+    let mut store = model.filled();
+    fs::remove_file(&model.path).unwrap();
+    let first = store.0.start_flush(&Checkpoint::default()).unwrap();
+    let second = store.0.state.tables.start_flush(&Checkpoint::default()).and_then(|flush| flush.wait());
+    assert!(is_corruption(&first.wait().unwrap_err()) && is_corruption(&second.unwrap_err()));
+    model.restore(&mut store).and_then(|()| model.compare(&store)).unwrap();
+}
+
+#[test]
+fn a_snapshot_without_history_is_that_of_a_compacted_store() {
+    for seed in seeds(2) {
+        let mut model = Model::new(seed);
+        let mut store = model.filled();
+        model.apply(&mut store, 20).unwrap();
+        let snapshot = store.snapshot_without_history().unwrap().unwrap().into_bytes().unwrap();
+        let state = &mut model.memory.0.state;
+        state.compact_before(state.usage.revision).and_then(|()| state.save()).unwrap();
+        assert!(snapshot == model.memory.snapshot());
+    }
+}
+
+#[test]
 fn a_snapshot_does_not_depend_on_the_size_of_its_batches() {
     let mut model = Model::new(1);
     for _ in 0..8 {
@@ -203,7 +252,8 @@ fn a_snapshot_does_not_depend_on_the_size_of_its_batches() {
         model.apply(&mut store, 60).unwrap();
         for batch_bytes in [1, 5000] {
             let (tables, mut out) = (&store.0.state.tables, Vec::new());
-            snapshot::write(tables, tables.digest(), batch_bytes, &mut out).unwrap();
+            snapshot::write(tables, tables.digest(), snapshot::History::Whole, batch_bytes, &mut out)
+                .unwrap();
             assert!(out == model.memory.snapshot());
         }
     }

@@ -128,6 +128,7 @@ const _: fn(Command, Query, Reply, Event) = |command, query, reply, event| {
         | Query::Scan { .. }
         | Query::Replacements { .. }
         | Query::Originals { .. }
+        | Query::Leases(_)
         | Query::Batch(_) => {}
     }
     match reply {
@@ -140,6 +141,7 @@ const _: fn(Command, Query, Reply, Event) = |command, query, reply, event| {
         | Reply::Usage(_)
         | Reply::Scan(_)
         | Reply::Replacements(_)
+        | Reply::Leases { .. }
         | Reply::Batch(_) => {}
         Reply::Refused(refusal) => match refusal {
             Refusal::TooLarge { .. }
