@@ -237,6 +237,9 @@ pub(crate) enum Command {
     Backup {
         /// A new file on this machine
         file: PathBuf,
+        /// Leave out a key-value store's history of changes
+        #[arg(long)]
+        without_history: bool,
     },
 }
 

@@ -43,7 +43,7 @@ pub(crate) async fn run(admin: &Admin, command: &Command) -> Result<Report, Fail
         }
         Command::KeepReplica { node } => keep_replica(admin, *node).await,
         Command::Snapshot { nodes } => snapshot(admin, nodes.clone()).await,
-        Command::Backup { file } => backup(admin, file).await,
+        Command::Backup { file, without_history } => backup(admin, file, *without_history).await,
     }
 }
 
@@ -236,13 +236,18 @@ async fn snapshot(admin: &Admin, mut nodes: Vec<NodeId>) -> Result<Report, Failu
     })
 }
 
-async fn backup(admin: &Admin, file: &Path) -> Result<Report, Failure> {
+async fn backup(admin: &Admin, file: &Path, is_without_history: bool) -> Result<Report, Failure> {
     let bytes = Cell::new(0);
     let describe = async || match bytes.get() {
         0 => "waiting for a server that is free to start a backup".to_owned(),
         bytes => format!("downloaded {:.1} MiB", bytes as f64 / f64::from(1 << 20)),
     };
-    let last = with_progress(admin.backup_to(file, |total| bytes.set(total)), describe).await?;
+    let progress = |total| bytes.set(total);
+    let last = if is_without_history {
+        with_progress(admin.backup_without_history_to(file, progress), describe).await?
+    } else {
+        with_progress(admin.backup_to(file, progress), describe).await?
+    };
     Ok(Report {
         text: format!("wrote {} bytes to {}, up to index {}\n", bytes.get(), file.display(), last.index),
         json: json!({ "file": file.to_string_lossy(), "bytes": bytes.get(), "index": last.index, "term": last.term }),

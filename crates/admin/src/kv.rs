@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use quorate_kv::error::{ClientError, Outcome, Size};
-use quorate_kv::{Error, Keys, Kv, Limits, Revision, Scan, Store, Watch};
+use quorate_kv::{Error, Keys, Kv, LeaseInfo, Limits, Revision, Scan, Store, Watch};
 use quorate_raft::client::Client;
 use serde_json::{Value, json};
 
@@ -76,6 +76,14 @@ pub(crate) enum Command {
         #[arg(long)]
         previous: bool,
     },
+    /// List the leases, with their first keys. Each holder of a lock and each waiter has one
+    Leases,
+    /// End a lease, and delete its keys. That frees a lock, and its holder is told
+    RevokeLease {
+        /// The ID, as `leases` prints it
+        #[arg(id = "lease", value_name = "ID")]
+        lease: u64,
+    },
     /// Show the store's revision and size
     Usage,
     /// Show the store's limits, or change them
@@ -93,7 +101,7 @@ impl Command {
     pub(crate) fn has_effect(&self) -> bool {
         match self {
             Self::Limits { bytes_max, history_bytes_max } => bytes_max.or(*history_bytes_max).is_some(),
-            command => matches!(command, Self::Put { .. } | Self::Delete { .. }),
+            command => matches!(command, Self::Put { .. } | Self::Delete { .. } | Self::RevokeLease { .. }),
         }
     }
 }
@@ -167,6 +175,11 @@ async fn call(kv: &Kv, command: &Command, input: &[u8], as_json: bool) -> Result
                 None => kv.watch(keys).await?,
             };
             follow(if *previous { watch.with_previous() } else { watch }, as_json).await
+        }
+        Command::Leases => Ok(leases(&kv.leases().await?)),
+        Command::RevokeLease { lease } => {
+            kv.revoke((*lease).into()).await?;
+            Ok(done(format!("revoked lease {lease}\n"), json!({ "revoked": lease.to_string() })))
         }
         Command::Usage => {
             let usage = kv.usage().await?;
@@ -259,6 +272,19 @@ async fn follow(mut watch: Watch, as_json: bool) -> Result<Report, Failure> {
             Err(error) => return Err(error.into()),
         }
     }
+}
+
+fn leases(leases: &[LeaseInfo]) -> Report {
+    let time = |time: Duration| {
+        let millis = Duration::from_millis(time.as_millis() as u64);
+        humantime::format_duration(millis).to_string().replace(' ', "")
+    };
+    let row = |lease: &LeaseInfo| {
+        let keys = Vec::from_iter(lease.keys.iter().map(|key| format::escaped(key)));
+        [lease.id.to_string(), time(lease.ttl), time(lease.remaining), keys.join(" ")]
+    };
+    let text = table(["ID", "TTL", "REMAINING", "KEYS"], leases.iter().map(row));
+    done(text, json!({ "leases": Vec::from_iter(leases.iter().map(format::lease)) }))
 }
 
 fn numbers<const N: usize>(rows: [(&str, u64); N]) -> Report {

@@ -51,6 +51,26 @@ async fn each_command_works_and_escapes_control_characters() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lock_is_listed_and_revoked_and_its_holder_is_told() {
+    let endpoint = Endpoint::builder(1.into(), 1.into()).bind("127.0.0.1:0").await.unwrap();
+    let (seed, directory) = (endpoint.local_addr().to_owned(), tempfile::tempdir().unwrap());
+    let config = Config::new(1).members([(1, &seed)]);
+    let member = Member::start(config, Memory::new(1), Arc::new(endpoint)).await.unwrap();
+    let run = async |command: &str| crate::run(directory.path(), &format!("{command} --seed {seed}")).await;
+
+    let lock = member.lock("report", std::time::Duration::from_secs(3600)).await.unwrap();
+    let id = lock.lease().id().to_string();
+    let listed = run("leases").await.1;
+    assert!(listed.contains(&id) && listed.contains("1h") && listed.contains("report\\u{0}"), "{listed}");
+    let json: Value = serde_json::from_str(&run("leases --json").await.1).unwrap();
+    assert_eq!((&json["leases"][0]["id"], &json["leases"][0]["ttl_millis"]), (&json!(id), &json!(3_600_000)));
+
+    assert_eq!(run(&format!("revoke-lease {id}")).await.0, 0);
+    lock.lost().await;
+    assert_eq!(run(&format!("revoke-lease {id}")).await.0, 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_changes_of_different_limits_at_once_are_both_kept() {
     let endpoint = Endpoint::builder(1.into(), 1.into()).bind("127.0.0.1:0").await.unwrap();
     let (seed, directory) = (endpoint.local_addr().to_owned(), tempfile::tempdir().unwrap());

@@ -80,6 +80,8 @@ fn a_mistake_names_its_field_and_shows_no_secret() {
         ("http", "':8080'"),
         ("stop_timeout", "20"),
         ("cache_bytes", "256"),
+        ("history_bytes", "'64 MiB'"),
+        ("history_age", "'0s'"),
     ] {
         let lines = valid.iter().copied().filter(|(other, _)| *other != field).chain([(field, value)]);
         let file = String::from_iter(lines.map(|(field, value)| format!("{field} = {value}\n")));

@@ -215,3 +215,50 @@ async fn a_host_whose_name_resolves_to_loopback_records_its_name() {
         futures_util::future::join_all((0..size).map(start)).await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_config_limits_the_history_by_size_and_by_age() {
+    let deployment = crate::fixture::Deployment::new();
+    let start = async |node| {
+        let mut config = deployment.config(node);
+        config.history_bytes = Some(1 << 20);
+        config.history_age = Some(std::time::Duration::from_secs(10));
+        let cluster = deployment.start(config).await;
+        (cluster.kv("kv").await.unwrap(), cluster)
+    };
+    let ((kv, _first), _second, _third) = tokio::join!(start(0), start(1), start(2));
+    kv.put("a", "").await.unwrap();
+    let revision = kv.put("a", "").await.unwrap();
+    tokio::time::sleep(std::time::Duration::from_secs(15)).await;
+    let usage = kv.usage().await.unwrap();
+    assert_eq!((usage.limits.history_bytes_max, usage.oldest_revision), (1 << 20, revision));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_of_a_service_that_no_node_runs_gets_a_final_error() {
+    let deployment = crate::fixture::Deployment::new();
+    let start = async |node| {
+        let cluster = deployment.start(deployment.config(node)).await;
+        (cluster.kv("kv").await.unwrap(), cluster)
+    };
+    let _nodes = tokio::join!(start(0), start(1), start(2));
+    let client = deployment.client(100);
+    let misspelt = client.kv("vk").unwrap();
+    let error =
+        crate::fixture::soon(misspelt.lock("lock", std::time::Duration::from_secs(5))).await.unwrap_err();
+    assert!(!error.is_transient() && error.to_string().contains("kv"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_of_a_service_that_an_upgrade_adds_may_retry() {
+    let deployment = crate::fixture::Deployment::new();
+    let start = async |node| {
+        let mut config = deployment.config(node);
+        config.adding = vec!["later".to_owned()];
+        let cluster = deployment.start(config).await;
+        (cluster.kv("kv").await.unwrap(), cluster)
+    };
+    let _nodes = tokio::join!(start(0), start(1), start(2));
+    let error = deployment.client(100).kv("later").unwrap().get("key").await.unwrap_err();
+    assert!(error.is_transient(), "{error}");
+}

@@ -1,6 +1,6 @@
 //! Keys and values, which may be any bytes, as text and as JSON.
 
-use quorate_kv::{Bytes, Change, Entry};
+use quorate_kv::{Bytes, Change, Entry, LeaseInfo};
 use serde_json::{Value, json};
 
 use crate::output::json_line;
@@ -26,6 +26,18 @@ pub(super) fn escaped(bytes: &[u8]) -> String {
 /// Fields that are separated by tabs.
 pub(super) fn line<'a>(fields: impl Iterator<Item = &'a Bytes>) -> String {
     Vec::from_iter(fields.map(|field| escaped(field))).join("\t") + "\n"
+}
+
+pub(super) fn lease(lease: &LeaseInfo) -> Value {
+    let key = |key: &Bytes| {
+        let mut json = json!({});
+        set_bytes(&mut json, "key", key);
+        json
+    };
+    json!({
+        "id": lease.id.to_string(), "ttl_millis": lease.ttl.as_millis() as u64,
+        "remaining_millis": lease.remaining.as_millis() as u64, "keys": Vec::from_iter(lease.keys.iter().map(key)),
+    })
 }
 
 pub(super) fn entry(entry: &Entry, has_value: bool) -> Value {

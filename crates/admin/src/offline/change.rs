@@ -314,7 +314,7 @@ impl Plan {
         let (node, place) = (self.node, printable(&self.log.to_string_lossy()));
         let result = |last| {
             format!(
-                "node {node} is the only voter, with the data up to entry {last}; start it with its log in {place}, then add empty nodes\n"
+                "node {node} is the only voter, with the data up to entry {last}; start it with its log in {place}, then add nodes that have no data of this service\n"
             )
         };
         self.confirm(

@@ -39,7 +39,10 @@ impl Cluster {
         let is_added = is_added && is_new && !self.config.await_restore;
         let slot = self.registry.claim(name, Terms { kind, doubt, is_added, is_removed })?;
         markers.iter().try_for_each(|marker| check_against(marker, name, kind))?;
-        self.registry.name_services_on(&resources.transport);
+        let mut expected = Vec::from_iter(resources.directory.filled_groups());
+        expected.extend(kind.group);
+        expected.extend(self.config.adding.iter().filter_map(|name| super::config::group_of(name).ok()));
+        self.registry.name_services_on(&resources.transport, expected);
         if let Some(warning) = guessable_secret.filter(|_| doubt != guessable_secret) {
             tracing::warn!(service = name, "{warning}");
         }

@@ -29,7 +29,15 @@ pub struct Backups {
     directory: PathBuf,
     interval: Duration,
     keep: usize,
+    history: History,
     upload: Option<Upload>,
+}
+
+/// Whether a backup has the history of a key-value store.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum History {
+    Included,
+    Omitted,
 }
 
 type Upload = Arc<dyn Fn(Backup) -> BoxFuture<'static, TaskResult> + Send + Sync>;
@@ -47,13 +55,19 @@ pub struct Backup {
 impl Backups {
     /// Writes a backup into `directory` for each `interval`, of 100 ms to 365 days, and keeps the newest 24.
     pub fn new(directory: impl Into<PathBuf>, interval: Duration) -> Self {
-        Self { directory: directory.into(), interval, keep: 24, upload: None }
+        Self { directory: directory.into(), interval, keep: 24, history: History::Included, upload: None }
     }
 
     /// Sets how many backups the directory keeps: at least 1. Older backups are deleted after a new one has succeeded.
     #[doc(alias = "retention")]
     pub fn keep(self, count: usize) -> Self {
         Self { keep: count, ..self }
+    }
+
+    /// Leaves out the history of each key-value store, which can be much larger than its data. After a restore, earlier revisions
+    /// count as compacted.
+    pub fn without_history(self) -> Self {
+        Self { history: History::Omitted, ..self }
     }
 
     /// Calls `upload` with each backup, for example to copy it to object storage.
@@ -74,6 +88,7 @@ impl fmt::Debug for Backups {
             .field("directory", &self.directory)
             .field("interval", &self.interval)
             .field("keep", &self.keep)
+            .field("history", &self.history)
             .finish_non_exhaustive()
     }
 }
@@ -146,7 +161,7 @@ impl BackupTask {
             // Too few nodes may run a service that is being added or removed.
             let is_unformed = self.adding.contains(&service) && !source.has_data();
             if !is_unformed && !self.removing.contains(&service) {
-                let written = source.write(&draft.add_file(&service)).await;
+                let written = source.write(&draft.add_file(&service), self.settings.history).await;
                 written.map_err(|error| format!("cannot back up the service `{service}`: {error}"))?;
             }
         }
@@ -181,7 +196,7 @@ impl BackupTask {
 /// A service that can be backed up through one node.
 pub(super) trait Source: Send + Sync {
     fn has_data(&self) -> bool;
-    fn write<'a>(&'a self, file: &'a Path) -> BoxFuture<'a, Result<(), BoxError>>;
+    fn write<'a>(&'a self, file: &'a Path, history: History) -> BoxFuture<'a, Result<(), BoxError>>;
 }
 
 impl<S: StateMachine> Source for Node<S> {
@@ -189,8 +204,14 @@ impl<S: StateMachine> Source for Node<S> {
         super::services::has_data(self)
     }
 
-    fn write<'a>(&'a self, file: &'a Path) -> BoxFuture<'a, Result<(), BoxError>> {
-        async move { Ok(self.backup_to(file).await.map(drop)?) }.boxed()
+    fn write<'a>(&'a self, file: &'a Path, history: History) -> BoxFuture<'a, Result<(), BoxError>> {
+        Box::pin(async move {
+            match history {
+                History::Included => self.backup_to(file).await?,
+                History::Omitted => self.backup_without_history_to(file).await?,
+            };
+            Ok(())
+        })
     }
 }
 
@@ -201,7 +222,7 @@ impl<S: quorate_sharded::Shard> Source for quorate_sharded::Client<S> {
         true
     }
 
-    fn write<'a>(&'a self, file: &'a Path) -> BoxFuture<'a, Result<(), BoxError>> {
+    fn write<'a>(&'a self, file: &'a Path, _: History) -> BoxFuture<'a, Result<(), BoxError>> {
         async move { Ok(self.backup_to(file).await?) }.boxed()
     }
 }

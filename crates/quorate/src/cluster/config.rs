@@ -77,6 +77,13 @@ pub struct Config {
     pub round_trip: Duration,
     /// The cache of each key-value store, in bytes: at least 1 MiB. Default 256 MiB.
     pub cache_bytes: usize,
+    /// How many bytes of history each key-value store keeps, for watches and scans of earlier revisions. Each new leader sets
+    /// its own value. The default, `None`, leaves the store's limit as it is, which is 64 MiB in a new store.
+    pub history_bytes: Option<u64>,
+    /// How long each key-value store keeps its history, within `history_bytes`: at least 1 s. The leader's value counts. By
+    /// default, only the size limits the history.
+    #[doc(alias("retention", "auto compaction"))]
+    pub history_age: Option<Duration>,
     /// Changes the settings of each Raft group, after `round_trip` has been applied. It cannot be loaded.
     pub tune: fn(&mut quorate_raft::Config),
 }
@@ -109,6 +116,8 @@ impl Config {
             stop_delay: Duration::ZERO,
             round_trip: DEFAULT_ROUND_TRIP,
             cache_bytes: 256 << 20,
+            history_bytes: None,
+            history_age: None,
             tune: |_| {},
         }
     }
@@ -219,6 +228,9 @@ impl Config {
             self.cache_bytes,
             "at least 1048576",
         )?;
+        if let Some(age) = self.history_age {
+            InvalidConfig::require(age >= Duration::from_secs(1), "history_age", age, "at least 1s")?;
+        }
         Checkable::check(&self.raft(NodeId::new(1), 0))
     }
 }
@@ -257,6 +269,8 @@ impl fmt::Debug for Config {
             .field("stop_delay", &self.stop_delay)
             .field("round_trip", &self.round_trip)
             .field("cache_bytes", &self.cache_bytes)
+            .field("history_bytes", &self.history_bytes)
+            .field("history_age", &self.history_age)
             .finish_non_exhaustive()
     }
 }

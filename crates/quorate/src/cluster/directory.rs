@@ -52,7 +52,8 @@ pub(super) struct Marker {
 
 impl Directory {
     pub(super) fn open(path: PathBuf, cluster: ClusterId, node: Option<NodeId>) -> Result<Self, BoxError> {
-        let log = Log::open_healing(path.join("log")).map_err(|error| match markers(&path).as_deref() {
+        let log = Log::open_healing(path.join("log")).and_then(Log::with_growing_segments);
+        let log = log.map_err(|error| match markers(&path).as_deref() {
             Ok([only]) if only.kind == Kind::QUORUM.name && error.is_corruption() => {
                 format!("{error} (the leaderless store does not use the folder `log`, so delete only that)")
                     .into()

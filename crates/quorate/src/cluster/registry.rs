@@ -165,12 +165,15 @@ impl Registry {
         Ok(Slot { registry: self, name, group: None })
     }
 
-    /// Has the transport's answer to a client of an unknown service list the services.
-    pub(super) fn name_services_on(&self, transport: &Arc<dyn Transport>) {
+    /// Has the transport's answer to a client of an unknown service list the services. The clients of the `expected` groups keep trying.
+    pub(super) fn name_services_on(&self, transport: &Arc<dyn Transport>, expected: Vec<u64>) {
         let mut state = self.lock();
         if state.names.is_none() && !state.is_closed {
             // If the protocol is taken, a service that needs it reports that.
             state.names = ServiceNames::new(Arc::clone(transport)).ok();
+        }
+        if let Some(names) = &state.names {
+            names.expect(expected);
         }
         state.publish_names();
     }

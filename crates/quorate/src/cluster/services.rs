@@ -41,7 +41,13 @@ impl Cluster {
         let (path, cache_bytes) =
             (shared.directory.path.join(format!("{name}.redb")), self.config.cache_bytes);
         let store = blocking(move || Store::open_healing(path, cache_bytes)).await?;
-        let store = store.map_err(|error| slot.failed(error))?.with_monotonic_revisions();
+        let mut store = store.map_err(|error| slot.failed(error))?.with_monotonic_revisions();
+        if let Some(bytes) = self.config.history_bytes {
+            store = store.with_history_bytes_max(bytes);
+        }
+        if let Some(age) = self.config.history_age {
+            store = store.with_history_age(age);
+        }
         let (log, server) = (shared.directory.log.group(config.group), ServerConfig::default().with_admin());
         let member = Member::start_with(config, log, Arc::clone(&shared.transport), store, server).await;
         let member = member.map_err(|error| slot.failed(error))?;

@@ -16,7 +16,7 @@ use super::error::BoxError;
 use super::{Config, Error, secrets};
 
 /// Each field with its environment variable. The first three variables are also those of `quorate-admin`.
-const VARIABLES: [(&str, &str); 19] = [
+const VARIABLES: [(&str, &str); 21] = [
     ("name", "QUORATE_CLUSTER_NAME"),
     ("seed", "QUORATE_SEED_ADDRESS"),
     ("secret", "QUORATE_SECRET"),
@@ -36,6 +36,8 @@ const VARIABLES: [(&str, &str); 19] = [
     ("stop_delay", "QUORATE_STOP_DELAY"),
     ("round_trip", "QUORATE_ROUND_TRIP"),
     ("cache_bytes", "QUORATE_CACHE_BYTES"),
+    ("history_bytes", "QUORATE_HISTORY_BYTES"),
+    ("history_age", "QUORATE_HISTORY_AGE"),
 ];
 
 impl Config {
@@ -144,6 +146,11 @@ impl Config {
             "cache_bytes" => {
                 self.cache_bytes = text.parse().map_err(|_| invalid("a number of bytes, without a unit"))?
             }
+            "history_bytes" => {
+                self.history_bytes =
+                    Some(text.parse().map_err(|_| invalid("a number of bytes, without a unit"))?)
+            }
+            "history_age" => self.history_age = Some(time()?),
             _ => unreachable!("`{field}` is in `VARIABLES`"),
         }
         Ok(())
