@@ -230,6 +230,11 @@ pub fn resident_kib() -> f64 {
     status_kib(std::process::id(), "VmRSS:")
 }
 
+/// The resident memory of a process in MiB, or zero on systems without `/proc`.
+pub fn resident_mib(pid: u32) -> f64 {
+    status_kib(pid, "VmRSS:") / 1024.0
+}
+
 /// The peak resident memory of a process in MiB, or zero on systems without `/proc`.
 pub fn peak_mib(pid: u32) -> f64 {
     status_kib(pid, "VmHWM:") / 1024.0

@@ -1,6 +1,6 @@
 //! Many watches and leases through three leader kills, on a fresh cluster in each turn.
 
-mod etcd;
+pub(crate) mod etcd;
 mod etcd_messages;
 mod ours;
 mod tally;
@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use self::tally::{Faults, Tally};
 
 /// Three server processes, numbered from 0.
-trait Cluster {
+pub(crate) trait Cluster {
     type Client: Client;
 
     fn start() -> Self;
@@ -32,7 +32,7 @@ trait Cluster {
 }
 
 /// Each call retries until it succeeds.
-trait Client: Clone + Send + Sync + 'static {
+pub(crate) trait Client: Clone + Send + Sync + 'static {
     type Lease;
 
     /// Returns once the watches have started. They report to `tally` until the runtime ends.
@@ -186,7 +186,7 @@ async fn write(client: impl Client, tally: Arc<Tally>, settings: Settings, seed:
     schedule.for_each_concurrent(PUTS_MAX, put).await;
 }
 
-async fn healthy_leader(cluster: &impl Cluster) -> usize {
+pub(crate) async fn healthy_leader(cluster: &impl Cluster) -> usize {
     let search = async {
         loop {
             match cluster.leader().await {
@@ -235,7 +235,7 @@ const KILLS: usize = 3;
 const KILL_INTERVAL: Duration = Duration::from_secs(4);
 /// The steady phase ends early enough that the first kill delays none of its puts.
 const STEADY: Duration = Duration::from_millis(3500);
-const DOWNTIME: Duration = Duration::from_secs(1);
+pub(crate) const DOWNTIME: Duration = Duration::from_secs(1);
 const SETTLE: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// An event that has not arrived this long after the last put counts as missed.

@@ -48,21 +48,46 @@ pub(crate) async fn fill(clients: &[impl Client]) {
 
 /// Operations per second on random keys. Each client has one in flight.
 pub(crate) async fn throughput(clients: &[impl Client], operation: Operation) -> f64 {
+    measure_load(clients, operation, turn()).await.per_second
+}
+
+/// What the calls of one turn took.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Load {
+    pub(crate) per_second: f64,
+    pub(crate) median_millis: f64,
+    pub(crate) p99_millis: f64,
+    pub(crate) longest_millis: f64,
+}
+
+/// Calls random keys for `time`. Each client has one call in flight.
+pub(crate) async fn measure_load(clients: &[impl Client], operation: Operation, time: Duration) -> Load {
     let start = Instant::now();
-    let end = start + turn();
     let tasks = clients.iter().cloned().zip(0..).map(|(mut client, seed)| async move {
-        let (mut count, mut rng) = (0.0, Rng::from_seed(seed));
-        while Instant::now() < end {
+        let mut rng = Rng::from_seed(seed);
+        let mut millis = Vec::new();
+        let mut sent = Instant::now();
+        while sent < start + time {
             let key = (rng.next_u64() % KEYS).to_be_bytes();
             match operation {
                 Operation::Put => client.put(&key, &value(rng.next_u64())).await,
                 Operation::Get => assert_eq!(client.get(&key).await, VALUE_BYTES),
             }
-            count += 1.0;
+            let answered = Instant::now();
+            millis.push((answered - sent).as_secs_f64() * 1e3);
+            sent = answered;
         }
-        count
+        millis
     });
-    JoinSet::from_iter(tasks).join_all().await.into_iter().sum::<f64>() / start.elapsed().as_secs_f64()
+    let mut millis = JoinSet::from_iter(tasks).join_all().await.concat();
+    let per_second = millis.len() as f64 / start.elapsed().as_secs_f64();
+    millis.sort_by(f64::total_cmp);
+    Load {
+        per_second,
+        median_millis: millis[millis.len() / 2],
+        p99_millis: millis[millis.len() * 99 / 100],
+        longest_millis: millis[millis.len() - 1],
+    }
 }
 
 /// The 99th percentile of the milliseconds until a watcher has a value. Puts are due at a fixed rate, and the time counts

@@ -2,6 +2,10 @@
 //!
 //! | Filter | Measures |
 //! |---|---|
+//! | `kv/node/load` | the README's node, with TLS: rates, the longest put, lone calls, memory after equal work, and idle CPU time |
+//! | `kv/node/lifecycle` | the same node: the time to start a cluster, and the gap in writes when the leader is killed |
+//! | `kv/node/embedded` | the same node, with the calls made on the leader's own `Member` |
+//! | `kv/node/batching` | the same node: plain calls beside batched ones |
 //! | `kv/put`, `kv/get` | writes and linearizable reads of random 256-byte values, by 64 remote clients on one connection, with and without batching |
 //! | `kv/put_in_memory` | the same writes in batches, with our store in memory |
 //! | `kv/connections` | the same writes and reads, with a connection for each client |
@@ -11,7 +15,8 @@
 //! | `kv/scale` | one member's operations and memory at 1 and 10 million keys; runs only if the filter names it |
 //!
 //! `QUORATE_ETCD` names etcd 3.5, as `env $(.ci/servers forky)` sets it. `QUORATE_HIQLITE` names the program in
-//! `benches/hiqlite`; without it, those rows are skipped. `MILLIS_PER_TURN` defaults to 10,000. Our members and
+//! `benches/hiqlite`; without it, those rows are skipped. `MILLIS_PER_TURN` defaults to 10,000, and
+//! to 15,000 for `kv/node`. Our members and
 //! both stores' clients use mimalloc, or with `--no-default-features` the system's allocator.
 //!
 //! `kv/failover` takes `CLIENTS` (500), `WATCHES_PER_CLIENT` (100), `PUTS_PER_SECOND` (500), `TURNS` (5, at least 1) and
@@ -25,6 +30,7 @@ mod failover;
 mod hiqlite;
 mod integrity;
 mod load;
+mod node;
 mod ours;
 mod scale;
 
@@ -44,9 +50,11 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() {
     match quorate_benches::role() {
+        Some(role) if role.starts_with(node::ROLE) => node::serve(&role),
         Some(role) => ours::member(&role),
         None => {
             let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");
+            node::run(&runtime);
             compare(&runtime);
             compare_in_memory(&runtime);
             compare_connections(&runtime);

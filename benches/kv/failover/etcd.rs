@@ -28,11 +28,18 @@ use super::tally::Tally;
 use super::{Client, Cluster, DOWNTIME, TTL, Versions};
 use crate::etcd::{Connection, leads, start_member};
 
-pub(super) struct Members {
+pub(crate) struct Members {
     /// Three for the peers, then three for clients.
     addresses: [SocketAddr; 6],
     processes: Vec<Process>,
     directory: TempDir,
+}
+
+impl Members {
+    /// A connection to one member, which does not fail over.
+    pub(crate) fn connect_to(&self, member: usize) -> Connection {
+        self.connect(0).connections[member].clone()
+    }
 }
 
 impl Cluster for Members {
@@ -79,7 +86,7 @@ impl Cluster for Members {
 
 /// Uses one member until a call fails, and then the next. It connects to each on first use.
 #[derive(Clone)]
-pub(super) struct Failover {
+pub(crate) struct Failover {
     connections: [Connection; 3],
     /// The member is this number modulo 3.
     current: Arc<AtomicUsize>,

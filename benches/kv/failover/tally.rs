@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep_until};
 use super::Versions;
 use crate::load::value;
 
-pub(super) struct Tally {
+pub(crate) struct Tally {
     origin: Instant,
     state: Mutex<State>,
 }

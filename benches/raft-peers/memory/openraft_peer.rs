@@ -26,7 +26,7 @@ use openraft::{
 use crate::workload::Workload;
 use crate::{Leader, snapshot_entries};
 
-pub(crate) const NAME: &str = "openraft-0.10.0-alpha.37";
+pub(crate) const NAME: &str = "openraft-0.10.2";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Types<W>(W);

@@ -1,0 +1,101 @@
+//! Three processes of the README's node: a `Cluster` with TLS, one store and default settings.
+
+use std::path::Path;
+
+use quorate::cluster::{self, Config};
+use quorate_benches::process::{self, Process};
+use quorate_benches::this_program;
+use quorate_kv::{Kv, Member};
+use tempfile::TempDir;
+
+use crate::failover::{Cluster, DOWNTIME};
+
+pub(super) struct Nodes {
+    addresses: [String; 3],
+    /// `None` for a node that runs in this process.
+    processes: [Option<Process>; 3],
+    directory: TempDir,
+}
+
+impl Nodes {
+    fn unstarted() -> Self {
+        let addresses = process::free_addresses::<3>().map(|address| address.to_string());
+        Self {
+            addresses,
+            processes: [None, None, None],
+            directory: TempDir::new().expect("a temporary directory"),
+        }
+    }
+
+    /// Runs node 0 in this process, on the current runtime, and makes it the leader.
+    pub(super) async fn embedded() -> (Self, cluster::Cluster, Member) {
+        let mut nodes = Self::unstarted();
+        nodes.spawn(1);
+        nodes.spawn(2);
+        let (cluster, member) = start(0, &nodes.addresses.join(","), nodes.directory.path()).await;
+        crate::failover::healthy_leader(&nodes).await;
+        member.node().transfer_leadership(member.node().id()).await.expect("the node takes over");
+        (nodes, cluster, member)
+    }
+
+    fn spawn(&mut self, node: usize) {
+        let mut command = this_program(&format!("{ROLE} {node} {}", self.addresses.join(",")));
+        self.processes[node] = Some(Process::start(command.current_dir(&self.directory)));
+    }
+}
+
+impl Cluster for Nodes {
+    type Client = Kv;
+
+    fn start() -> Self {
+        let mut nodes = Self::unstarted();
+        (0..3).for_each(|node| nodes.spawn(node));
+        nodes
+    }
+
+    fn connect(&self, _: usize) -> Kv {
+        let client = cluster::Client::new(NAME, self.addresses.join(","), SECRET).expect("valid settings");
+        client.kv("kv").expect("a valid name")
+    }
+
+    async fn leader(&self) -> Option<usize> {
+        let members = self.connect(0).admin().health().await.ok()?;
+        let leader = members.iter().find(|it| it.is_leader)?;
+        let is_healthy =
+            members.len() == 3 && members.iter().all(|it| it.problem.is_none() && it.term == leader.term);
+        let position = self.addresses.iter().position(|address| leader.member.address.ends_with(address))?;
+        is_healthy.then_some(position)
+    }
+
+    async fn kill_and_restart(&mut self, node: usize) {
+        self.processes[node] = None;
+        tokio::time::sleep(DOWNTIME).await;
+        self.spawn(node);
+    }
+
+    fn pids(&self) -> [u32; 3] {
+        self.processes.each_ref().map(|process| process.as_ref().map_or_else(std::process::id, Process::id))
+    }
+}
+
+/// Runs a child process. Its role is [`ROLE`], its number and the seed.
+pub(crate) fn serve(role: &str) {
+    let [_, node, seed] = Vec::from_iter(role.split(' '))[..] else { panic!("the role has three parts") };
+    quorate_benches::runtime().block_on(async {
+        let (cluster, _member) = start(node.parse().expect("a number"), seed, Path::new(".")).await;
+        cluster.run().await.expect("the node runs");
+    });
+}
+
+async fn start(node: usize, seed: &str, directory: &Path) -> (cluster::Cluster, Member) {
+    let mut config = Config::new(NAME, directory.join(node.to_string()), seed, SECRET);
+    config.listen = seed.split(',').nth(node).expect("there are three nodes").to_owned();
+    let cluster = cluster::Cluster::start(config).await.expect("the node starts");
+    let member = cluster.kv("kv").await.expect("the store starts");
+    (cluster, member)
+}
+
+pub(crate) const ROLE: &str = "node";
+const NAME: &str = "benchmark";
+/// The nodes listen only on loopback.
+const SECRET: &str = "000102030405060708090a0b0c0d0e0f";
