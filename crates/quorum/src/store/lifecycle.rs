@@ -125,7 +125,10 @@ impl Store {
         self.0.times.borrow().clone()
     }
 
-    async fn wait_for(&self, is_reached: impl FnMut(&Status) -> bool) -> Result<Status, StopReason> {
+    pub(super) async fn wait_for(
+        &self,
+        is_reached: impl FnMut(&Status) -> bool,
+    ) -> Result<Status, StopReason> {
         let mut status = self.0.observer.receiver().clone();
         // Drops the guard before the next await, so that the future is `Send`.
         let found = status.wait_for(is_reached).await.ok().map(|status| status.clone());
