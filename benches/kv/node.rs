@@ -29,6 +29,9 @@ pub(crate) fn run(runtime: &Runtime) {
     if selected("kv/node/batching") {
         compare_batching(runtime);
     }
+    if selected("kv/node/small") {
+        runtime.block_on(measure_small_store());
+    }
 }
 
 /// The results of one turn.
@@ -183,6 +186,23 @@ fn compare_batching(runtime: &Runtime) {
         let name = &format!("kv/node/batching/plain_{name}");
         println!("{}", Row { name, ours, peer, peer_name: "batched", unit: "ops/s", better: Better::Higher });
     }
+}
+
+/// Ten keys of 4 KiB are rewritten until 400 MB have been put.
+async fn measure_small_store() {
+    let nodes = Nodes::start();
+    healthy_leader(&nodes).await;
+    let kv = nodes.connect(0);
+    let rewrite = async |key: u8| {
+        for round in 0..10_000_u32 {
+            kv.put([key], round.to_le_bytes().repeat(1024)).await.expect("the put succeeds");
+        }
+    };
+    futures::future::join_all((0..10).map(rewrite)).await;
+    let disk_mib = |suffix| median([0, 1, 2].map(|node| nodes.disk_mib(node, suffix)));
+    measure("kv/node/small/directory", disk_mib(""), "MiB");
+    measure("kv/node/small/store_file", disk_mib(".redb"), "MiB");
+    measure("kv/node/small/member_memory", median(nodes.pids().map(resident_mib)), "MiB");
 }
 
 fn turn_time() -> Duration {

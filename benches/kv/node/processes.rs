@@ -38,6 +38,11 @@ impl Nodes {
         (nodes, cluster, member)
     }
 
+    /// The lengths of those files of a node whose names end with `suffix`.
+    pub(super) fn disk_mib(&self, node: usize, suffix: &str) -> f64 {
+        file_bytes(&self.directory.path().join(node.to_string()), suffix) as f64 / f64::from(1 << 20)
+    }
+
     fn spawn(&mut self, node: usize) {
         let mut command = this_program(&format!("{ROLE} {node} {}", self.addresses.join(",")));
         self.processes[node] = Some(Process::start(command.current_dir(&self.directory)));
@@ -93,6 +98,20 @@ async fn start(node: usize, seed: &str, directory: &Path) -> (cluster::Cluster, 
     let cluster = cluster::Cluster::start(config).await.expect("the node starts");
     let member = cluster.kv("kv").await.expect("the store starts");
     (cluster, member)
+}
+
+fn file_bytes(directory: &Path, suffix: &str) -> u64 {
+    let mut total = 0;
+    for entry in std::fs::read_dir(directory).expect("a node's directory").flatten() {
+        // The node may have just deleted the file.
+        let Ok(metadata) = entry.metadata() else { continue };
+        if metadata.is_dir() {
+            total += file_bytes(&entry.path(), suffix);
+        } else if entry.file_name().to_string_lossy().ends_with(suffix) {
+            total += metadata.len();
+        }
+    }
+    total
 }
 
 pub(crate) const ROLE: &str = "node";
