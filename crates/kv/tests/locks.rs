@@ -236,3 +236,20 @@ async fn try_lock_succeeds_right_after_its_guard_was_dropped() {
     })
     .await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn try_lock_does_not_wait_for_the_release_of_another_lock() {
+    let mut cluster = KvCluster::formed().await;
+    let _held = cluster.client(101).lock("held", 10 * SECOND).await.unwrap();
+    let kv = cluster.client(100);
+    let other = kv.lock("other", 10 * SECOND).await.unwrap();
+    cluster.delay(100, SECOND / 50);
+    let start = Instant::now();
+    kv.holder("held").await.unwrap();
+    let round_trip = start.elapsed();
+
+    drop(other);
+    let start = Instant::now();
+    assert!(kv.try_lock("held", 10 * SECOND).await.unwrap().is_none());
+    assert!(start.elapsed() < round_trip * 3 / 2, "{:?}", start.elapsed());
+}

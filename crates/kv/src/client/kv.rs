@@ -1,3 +1,4 @@
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -46,8 +47,8 @@ pub struct Kv {
     is_batching: bool,
     gets: Arc<Batcher>,
     puts: Arc<Batcher>,
-    /// Each release of a dropped lock holds a receiver until it has ended.
-    pub(crate) releases: tokio::sync::watch::Sender<()>,
+    /// The leases of the dropped locks whose release has not ended.
+    pub(crate) releases: tokio::sync::watch::Sender<BTreeSet<LeaseId>>,
     /// A member's handles keep all of it running.
     _services: Option<Arc<Services>>,
 }
@@ -82,7 +83,7 @@ impl Kv {
             is_batching: false,
             gets,
             puts,
-            releases: tokio::sync::watch::Sender::new(()),
+            releases: tokio::sync::watch::Sender::default(),
             _services: services,
         }
     }

@@ -22,6 +22,7 @@
 pub mod job;
 mod key_watch;
 
+use std::collections::BTreeSet;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -65,11 +66,11 @@ impl Kv {
         let queue = Queue::new(self, name);
         // A claim that fails stands in the queue until it is revoked. If each call made one, the queue of a busy lock would
         // never be empty.
-        let was_releasing = !self.releases.is_closed();
+        let releasing = self.releases.borrow().clone();
         let mut holder = queue.holder().await?.0;
         // The holder may be a guard that the caller has just dropped.
-        if holder.is_some() && was_releasing {
-            self.locks_released().await;
+        if let Some(dropped) = holder.take_if(|holder| releasing.contains(&holder.lease)) {
+            self.wait_for_releases(|pending| !pending.contains(&dropped.lease)).await;
             holder = queue.holder().await?.0;
         }
         if holder.is_some() {
@@ -119,7 +120,12 @@ impl Kv {
     ///
     /// Call it before you stop a [`Member`](crate::Member) or exit. Otherwise such a lock may stay taken for its time to live.
     pub async fn locks_released(&self) {
-        let _ = timeout(REVOCATION_MAX, self.releases.closed()).await;
+        self.wait_for_releases(BTreeSet::is_empty).await;
+    }
+
+    async fn wait_for_releases(&self, is_done: impl FnMut(&BTreeSet<LeaseId>) -> bool) {
+        let mut pending = self.releases.subscribe();
+        let _ = timeout(REVOCATION_MAX, pending.wait_for(is_done)).await;
     }
 }
 
@@ -365,13 +371,25 @@ impl Claim {
 impl Drop for Claim {
     fn drop(&mut self) {
         if let (false, Ok(runtime)) = (self.is_revoked, tokio::runtime::Handle::try_current()) {
-            let (kv, lease) = (self.kv.clone(), self.lease);
-            let pending = kv.releases.subscribe();
+            let release = Release { kv: self.kv.clone(), lease: self.lease };
+            release.kv.releases.send_if_modified(|pending| pending.insert(self.lease));
             runtime.spawn(async move {
-                let _ = timeout(REVOCATION_MAX, kv.revoke(lease)).await;
-                drop(pending);
+                let _ = timeout(REVOCATION_MAX, release.kv.revoke(release.lease)).await;
+                drop(release);
             });
         }
+    }
+}
+
+/// A revocation in the background. It leaves the pending releases when it ends, or when its runtime drops it.
+struct Release {
+    kv: Kv,
+    lease: LeaseId,
+}
+
+impl Drop for Release {
+    fn drop(&mut self) {
+        self.kv.releases.send_if_modified(|pending| pending.remove(&self.lease));
     }
 }
 

@@ -1,7 +1,7 @@
 //! Moves the replicated clock, on which leases expire.
 //!
-//! The clock moves only with commands, so the leader proposes an empty one, a tick, when a lease is due. If all members restart, the time
-//! since the last command is lost. A few earlier ticks bound that loss.
+//! The clock moves only with commands, so the leader proposes an empty one, a tick, when a lease is due. A new leader that has
+//! restarted or lagged does not know how much time has passed since the last command. A few earlier ticks bound that loss.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -20,7 +20,6 @@ use crate::types::message::{Command, StoreCommand};
 pub(super) async fn run(node: Node<Store>, mut next_expiry: watch::Receiver<Option<Expiry>>) {
     let started = Instant::now();
     let mut ticked_term = 0;
-    learn_time(&node, &next_expiry).await;
     // Both waits succeed on the last state of a stopped node, so the loop also checks that the channel is open.
     while next_expiry.wait_for(Option::is_some).await.is_ok() && next_expiry.has_changed().is_ok() {
         let Ok(status) = node.wait(|status| status.role == RoleKind::Leader).await else { return };
@@ -40,21 +39,9 @@ pub(super) async fn run(node: Node<Store>, mut next_expiry: watch::Receiver<Opti
     }
 }
 
-/// A member that has restarted knows only the time of the last command. It asks the leader for a tick, so that it does not set
-/// the clock back when it leads next.
-async fn learn_time(node: &Node<Store>, next_expiry: &watch::Receiver<Option<Expiry>>) {
-    let is_current = node.wait(|status| status.leader.is_some() && status.applied >= status.commit);
-    let Ok(status) = is_current.await else { return };
-    let has_leases = next_expiry.borrow().is_some();
-    if has_leases && status.role != RoleKind::Leader {
-        // If this fails, the leader's next tick has the same effect.
-        let _ = node.propose(StoreCommand(Command::Tick)).await;
-    }
-}
-
 /// The time until the next tick, if a lease ends in `remaining` and this member has run for `uptime`.
 ///
-/// A restart of all members then loses at most a 64th of the time that was left. Even a cluster that restarts every hour makes
+/// A change of leader then loses at most a 64th of the time that was left. Even a cluster that restarts every hour makes
 /// progress, because the pauses start short.
 fn pause(remaining: Duration, uptime: Duration) -> Duration {
     let unhurried = (remaining / 64).min(uptime).max(PAUSE_MIN);
