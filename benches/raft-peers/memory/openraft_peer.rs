@@ -12,7 +12,7 @@ use futures::{Stream, StreamExt};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, VoteRequest, VoteResponse, WriteOption,
 };
 use openraft::storage::{EntryResponder, IOFlushed, RaftLogStorage, RaftStateMachine};
 use openraft::type_config::alias::{
@@ -40,7 +40,9 @@ impl<W: Workload> openraft::RaftTypeConfig for Types<W> {
     type Term = u64;
     type LeaderId = impls::leader_id_adv::LeaderId<u64, u64>;
     type Vote = impls::Vote<Self::LeaderId>;
-    type Payload = EntryPayload<W::Command, u64, ()>;
+    type Membership = impls::Membership<u64, ()>;
+    type MembershipEdit = impls::ChangeMembers<u64, ()>;
+    type Payload = EntryPayload<W::Command, Self::Membership>;
     type Entry = DefaultEntryOf<Self>;
     type Responder<T: openraft::OptionalSend + 'static> = impls::OneshotResponder<Self, T>;
     type Batch<T: openraft::OptionalSend + 'static> = impls::InlineBatch<T>;
@@ -84,7 +86,8 @@ impl<W: Workload> Leader for Raft<W> {
     }
 
     async fn write_batch(&self, count: usize) {
-        let results = self.client_write_many((0..count).map(|_| W::command())).await;
+        let commands = (0..count).map(|_| W::command());
+        let results = self.client_write_many(commands, WriteOption::default()).await;
         let mut results = results.expect("the node is running");
         while let Some(result) = results.next().await {
             result.expect("the node is running").expect("the write commits");
@@ -119,7 +122,7 @@ impl<W: Workload> RaftNetworkV2<Types<W>> for Link<W> {
         &mut self,
         mut request: AppendEntriesRequest<Types<W>>,
         _: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types<W>>, RPCError<Types<W>>> {
+    ) -> Result<AppendResult<Types<W>>, RPCError<Types<W>>> {
         for entry in &mut request.entries {
             if let EntryPayload::Normal(command) = &mut entry.payload {
                 W::transmit(command);
