@@ -193,7 +193,8 @@ async fn a_snapshot_from_the_leader_waits_for_a_flush() {
         let stored = Stored::default();
         let machine = OnDisk::new(Counter { count: 0, stored: stored.clone(), flushes });
         let transport = Arc::new(Faulty::new(Arc::new(network.join(id.into())), id));
-        let node = Node::start(config, Memory::new(id.into()), machine, transport.clone()).await.unwrap();
+        let node =
+            Node::start(config, Memory::new(u128::from(id)), machine, transport.clone()).await.unwrap();
         members.push((node, stored, transport, started));
     }
     for (node, ..) in &members {
