@@ -1,5 +1,7 @@
 //! A state machine on disk that flushes in the background.
 
+#![allow(clippy::unwrap_used)]
+
 use std::io;
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
