@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use quorate_kv::error::{ClientError, Outcome, Size};
-use quorate_kv::{Error, Keys, Kv, LeaseInfo, Limits, Revision, Scan, Store, Watch};
+use quorate_kv::lock::LeaseInfo;
+use quorate_kv::{Error, Keys, Kv, Limits, Revision, Scan, Store, Watch};
 use quorate_raft::client::Client;
 use serde_json::{Value, json};
 

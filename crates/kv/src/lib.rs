@@ -91,5 +91,4 @@ pub use store::Store;
 pub use txn::{Condition, Op, Txn};
 pub use types::entry::{Change, Entry, Revision, encode};
 pub use types::lease_id::LeaseId;
-pub use types::lease_info::LeaseInfo;
 pub use types::usage::{Limits, Usage};

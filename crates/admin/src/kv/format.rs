@@ -1,6 +1,7 @@
 //! Keys and values, which may be any bytes, as text and as JSON.
 
-use quorate_kv::{Bytes, Change, Entry, LeaseInfo};
+use quorate_kv::lock::LeaseInfo;
+use quorate_kv::{Bytes, Change, Entry};
 use serde_json::{Value, json};
 
 use crate::output::json_line;

@@ -16,14 +16,14 @@ use tokio::task::JoinSet;
 use crate::client::batch::{self, Batcher, Call, Kind};
 use crate::client::scan;
 use crate::types::error::Size;
+use crate::types::lease_info::LeaseInfo;
 use crate::types::message::{
     Command, Query, Reply, ScanPage, StoreCommand, StoreEvent, StoreQuery, accepted, encode_put, unexpected,
 };
 use crate::types::txn::{Compare, TxnResult};
 use crate::types::wire::{self, Wire};
 use crate::{
-    Condition, Entry, Error, Keys, Lease, LeaseId, LeaseInfo, Limits, Op, Revision, Scan, Store, Txn, Usage,
-    Watch,
+    Condition, Entry, Error, Keys, Lease, LeaseId, Limits, Op, Revision, Scan, Store, Txn, Usage, Watch,
 };
 
 /// The store's API, from a [`Member`](crate::Member) or from [`connect`](Self::connect). Clones share the connection.

@@ -32,6 +32,7 @@ use quorate_raft::client::Consistency;
 use tokio::time::{sleep, timeout};
 
 use self::key_watch::KeyWatch;
+pub use crate::types::lease_info::LeaseInfo;
 use crate::types::txn::Compare;
 use crate::{Condition, Entry, Error, Keys, Kv, Lease, LeaseId, Op, Revision, Scan, Txn, Watch};
 

@@ -10,9 +10,10 @@ use quorate_raft::state_machine::{self, CommandError};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use crate::types::error::{ClientError, Error, Refusal};
+use crate::types::lease_info::LeaseInfo;
 use crate::types::txn::TxnResult;
 use crate::types::wire::{self, Packed, Reader, Wire, wire_enum, wire_struct};
-use crate::{Change, Entry, Keys, LeaseId, LeaseInfo, Limits, Revision, Txn, Usage};
+use crate::{Change, Entry, Keys, LeaseId, Limits, Revision, Txn, Usage};
 
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) enum Command {

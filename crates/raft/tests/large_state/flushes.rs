@@ -1,6 +1,6 @@
 //! A state machine on disk that flushes in the background.
 
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::unwrap_used, reason = "test helpers")]
 
 use std::io;
 use std::sync::{Arc, Mutex, mpsc};
