@@ -85,7 +85,7 @@ impl DiskStateMachine for Counter {
     }
 }
 
-async fn start(
+async fn launch(
     log: Memory,
     stored: Stored,
     tune: fn(&mut Config),
@@ -97,8 +97,18 @@ async fn start(
     let transport = Arc::new(MemoryNetwork::new(1.into()).join(1.into()));
     let node =
         Node::start(config, log, OnDisk::new(Counter { count, stored, flushes }), transport).await.unwrap();
-    node.read(|_| ()).await.unwrap();
     (node, started)
+}
+
+/// Starts a node on a new disk, and waits until it leads.
+async fn start(
+    log: Memory,
+    stored: Stored,
+    tune: fn(&mut Config),
+) -> (Node<OnDisk<Counter>>, UnboundedReceiver<Finish>) {
+    let (node, flushes) = launch(log, stored, tune).await;
+    node.read(|_| ()).await.unwrap();
+    (node, flushes)
 }
 
 fn often(config: &mut Config) {
@@ -150,7 +160,8 @@ async fn a_crash_during_a_flush_loses_nothing() {
         let survivor = stored.lock().unwrap().clone();
         assert_eq!(survivor.as_ref().unwrap().0 > earlier.unwrap().0, has_reached_disk);
 
-        let (node, _) = start(log, Arc::new(Mutex::new(survivor)), |_| {}).await;
+        // A flush that the test held would stop the paused clock, and so the election.
+        let (node, _) = launch(log, Arc::new(Mutex::new(survivor)), |_| {}).await;
         assert_eq!(node.read(|counter| counter.count).await, Ok(70));
     }
 }
