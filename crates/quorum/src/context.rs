@@ -3,6 +3,7 @@
 pub(super) mod losses;
 pub(super) mod metadata;
 mod outbox;
+mod silence;
 mod time;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,6 +48,10 @@ pub(super) struct Ctx {
     pub(super) standing: Standing,
     pub(super) losses: Losses,
     pub(super) suspected: BTreeSet<NodeId>,
+    /// For each node of the view that has sent nothing since it was asked something, when it was first asked.
+    pub(super) unanswered: BTreeMap<NodeId, Time>,
+    /// The peers that have not passed the driver's last probe.
+    pub(super) unconfirmed: BTreeSet<NodeId>,
     /// For each peer, the local time of the last handshake and the peer's wall clock then.
     pub(super) peer_clocks: BTreeMap<NodeId, (Time, Time)>,
     pub(super) outbox: Outbox,
@@ -145,6 +150,9 @@ impl Ctx {
         if to == self.config.node {
             self.outbox.loopback.push_back(envelope);
         } else {
+            if let Payload::Base(Body::Request { .. } | Body::Compare { .. }) = envelope.payload {
+                self.expect_answer(to);
+            }
             self.outbox.push(Output::Send { to, message: compat::encode(envelope), urgency });
         }
     }

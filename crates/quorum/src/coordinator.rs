@@ -331,7 +331,10 @@ impl Coordinator {
 
     /// Fails an operation that has timed out, or that too many replicas have permanently rejected.
     fn give_up(&mut self, cx: &mut Ctx, pending: Box<Pending>) {
-        let error = pending.failure();
+        let error = match (pending.failure(), pending.drift(cx)) {
+            (Error::Indeterminate { acked, needed }, Some(ahead)) => Error::Drift { acked, needed, ahead },
+            (error, _) => error,
+        };
         self.finish(cx, pending, Err(error));
     }
 

@@ -1,5 +1,7 @@
 //! Errors of operations, procedures and starts.
 
+use std::time::Duration;
+
 use quorate_core::NodeId;
 pub use quorate_core::{HasOutcome, InvalidConfig, Outcome};
 pub use quorate_storage::error::{ConfigError, WireError};
@@ -96,13 +98,29 @@ pub enum Error {
         /// As in [`Event::Mismatch`](crate::Event::Mismatch).
         field: &'static str,
     },
+    /// Too few replicas acknowledged a last-writer-wins write, because the coordinator's clock is more than
+    /// [`Config::drift_max`](crate::Config::drift_max) ahead of theirs. As after [`Indeterminate`](Self::Indeterminate), the write
+    /// may still take effect.
+    #[doc(alias = "clock skew")]
+    #[error(
+        "write outcome unknown: {acked} of {needed} required replicas acknowledged, because the coordinator's clock is \
+         {ahead:.1?} ahead of the others, which exceeds `Config::drift_max`; synchronize the clocks, and read before retrying"
+    )]
+    Drift {
+        /// Replicas known to hold the write.
+        acked: usize,
+        /// Replicas required by the consistency level.
+        needed: usize,
+        /// The difference between the clocks, at their last comparison.
+        ahead: Duration,
+    },
 }
 
 impl Error {
     /// Whether the operation may have taken effect.
     pub const fn outcome(&self) -> Outcome {
         match self {
-            Self::Indeterminate { .. } => Outcome::Unknown,
+            Self::Indeterminate { .. } | Self::Drift { .. } => Outcome::Unknown,
             Self::Unavailable { .. }
             | Self::Unanswered { .. }
             | Self::Refused(_)

@@ -194,6 +194,7 @@ impl Membership {
         cx.config.strategy.prepare(&cx.view.members, cx.view.next.as_deref());
         cx.layout.update(&cx.config, &cx.view, cx.next_replicas());
         cx.suspected.retain(|node| cx.view.member(*node).is_some());
+        cx.unanswered.retain(|node, _| cx.view.member(*node).is_some());
         if !cx.is_member() {
             // It misses the writes of later quorums, so it must catch up if it comes back.
             cx.standing.is_full = false;

@@ -63,7 +63,8 @@ pub struct Node {
     dirty: bool,
     /// When the timers last ran.
     woken: Time,
-    /// Whether the node has found a cluster behind its seed, and no view has listed it yet.
+    /// Whether the node has found a cluster behind its seed, and has neither become a member nor been removed.
+    #[cfg_attr(not(feature = "procedures"), expect(dead_code, reason = "only a procedure adds a node"))]
     is_joining: bool,
     /// Whether the node has reserved its stop.
     pub(crate) may_stop: bool,
@@ -118,6 +119,15 @@ impl Node {
             damaged: self.maintenance.repair.schedule.len(),
             is_cleaning: self.cx.standing.leftovers != Leftovers::Nothing,
             mismatches: self.peers.mismatches(),
+            clock_ahead: self.peers.clock_ahead(),
+            addresses: self
+                .peers
+                .addresses
+                .of_view(&self.cx)
+                .0
+                .into_iter()
+                .map(|(node, (_, at))| (node, at))
+                .collect(),
             #[cfg(feature = "procedures")]
             procedures: self.procedures.progress(),
             ..self.cx.counts.clone()
@@ -265,6 +275,7 @@ impl Core for Node {
             Input::Wall(wall) => {
                 cx.clock.tell(cx.now, wall);
                 cx.ordinals.tell(wall);
+                self.peers.check_drift(cx);
                 self.correct_clock();
             }
             Input::Operate { id, operation } => self.coordinator.operate(cx, &mut self.peers, id, operation),

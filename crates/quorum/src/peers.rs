@@ -5,6 +5,7 @@
 //! answered in this process incarnation, and again after a view change.
 
 mod addresses;
+mod drift;
 mod encoding;
 mod flight;
 mod forsaken;
@@ -41,6 +42,7 @@ pub(crate) struct Peers {
     marks: Marks,
     /// The last peer of another cluster whose roster has another store for this node's ID, and when it said so.
     claim: Option<(NodeId, Time)>,
+    drift: drift::Drift,
     pub(super) encoding: Encoding,
     pub(super) addresses: Addresses,
     pub(super) origin: origin::Origin,
@@ -97,8 +99,17 @@ enum State {
 impl Peers {
     pub(crate) fn new(cx: &Ctx, marks: Marks) -> Self {
         let starting = Some((cx.now, cx.now + cx.config.handshake_wait()));
-        let (links, held, encoding, addresses, origin) = Default::default();
-        Self { links, held, starting, marks, claim: None, encoding, addresses, origin }
+        Self {
+            links: BTreeMap::new(),
+            held: VecDeque::new(),
+            starting,
+            marks,
+            claim: None,
+            drift: drift::Drift::default(),
+            encoding: Encoding::default(),
+            addresses: Addresses::default(),
+            origin: origin::Origin::default(),
+        }
     }
 
     pub(crate) fn is_starting(&self) -> bool {
@@ -299,6 +310,7 @@ impl Peers {
             let hello = Hello { asks: true, ..self.hello(cx, peer) };
             let envelope = Envelope { store, epoch: cx.epoch, payload: Payload::Hello(Box::new(hello)) };
             cx.outbox.release(peer, envelope, Urgency::Normal);
+            cx.expect_answer(peer);
         }
     }
 

@@ -4,6 +4,7 @@
 //! what is missing. It can therefore be repeated on any node, and several can run at once.
 
 mod change;
+pub(crate) mod join_watch;
 pub(crate) mod joining;
 pub(crate) mod types;
 
@@ -12,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_core::{NodeId, Outcome, Time};
 use quorate_storage::Key;
 
+use self::join_watch::JoinWatch;
 pub use self::types::{
     Completed, MemberChange, NewMember, Phase, Procedure, ProcedureError, ProcedureId, ProcedureProgress,
 };
@@ -19,7 +21,7 @@ use super::context::Ctx;
 use super::membership::Membership;
 use super::membership::message::{Control, Report};
 use super::peers::Peers;
-use crate::Epoch;
+use crate::{Epoch, Member};
 
 pub(crate) type Finished = (ProcedureId, Result<Completed, ProcedureError>);
 
@@ -27,6 +29,11 @@ pub(crate) type Finished = (ProcedureId, Result<Completed, ProcedureError>);
 pub(super) struct Procedures {
     running: BTreeMap<ProcedureId, (Procedure, Run)>,
     pub(super) joining: Option<joining::Joining>,
+    /// This node, if it has a seed and so adds itself.
+    pub(super) seeded: Option<Member>,
+    /// When this node was last polled.
+    pub(super) polled: Option<Time>,
+    join_watch: Option<JoinWatch>,
     finished: Vec<Finished>,
     last: u64,
 }
@@ -48,6 +55,8 @@ struct Run {
     has_acted: bool,
     /// Whether it has seen its goal met, by a change in progress or since it acted.
     has_begun: bool,
+    /// Whether each node that it removes was found to be a present or former member.
+    knows_all_leaving: bool,
     phase: Phase,
     waiting_for: Vec<NodeId>,
 }
@@ -60,7 +69,8 @@ enum Step {
 
 impl Procedures {
     pub(super) fn deadline(&self) -> Option<Time> {
-        self.all().map(|(_, run)| run.poll_at).min()
+        let watch = self.join_watch.as_ref().map(|watch| watch.poll_at);
+        self.all().map(|(_, run)| run.poll_at).chain(watch).min()
     }
 
     fn all(&self) -> impl Iterator<Item = &(Procedure, Run)> {
@@ -99,6 +109,7 @@ impl Procedures {
     /// Notifies each procedure of the new view. One that missed a view could keep undoing another's work.
     pub(super) fn view_changed(&mut self, cx: &Ctx) {
         self.joining.take_if(|_| cx.view.member(cx.config.node).is_some());
+        self.join_watch = JoinWatch::of_current_view(cx);
         self.running.values_mut().for_each(|(_, run)| run.poll_at = cx.now);
     }
 
@@ -118,6 +129,9 @@ impl Procedures {
 
     /// Handles a [`Control::Report`] of the current epoch.
     pub(super) fn reported(&mut self, cx: &Ctx, from: NodeId, report: Report) {
+        if let Some(watch) = &mut self.join_watch {
+            watch.reported(cx, from);
+        }
         let mut all =
             self.running.values_mut().chain(self.joining.iter_mut().map(|joining| &mut joining.attempt));
         let Some((_, run)) = all.find(|(_, run)| run.token == report.token) else {
@@ -134,6 +148,9 @@ impl Procedures {
 
     pub(super) fn wake(&mut self, cx: &mut Ctx, peers: &Peers, membership: &mut Membership) {
         self.joining.iter_mut().for_each(|joining| joining.wake(cx, peers, membership));
+        if let Some(watch) = &mut self.join_watch {
+            watch.wake(cx, peers, membership);
+        }
         self.running.retain(|id, (procedure, run)| {
             let is_due = run.poll_at <= cx.now;
             let result =
@@ -156,6 +173,7 @@ impl Run {
             poll_at: cx.now,
             has_acted: false,
             has_begun: false,
+            knows_all_leaving: false,
             phase: Phase::Connecting,
             waiting_for: Vec::new(),
         }

@@ -1,5 +1,8 @@
 //! Counters of background work.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use quorate_core::NodeId;
 
 use super::io::Event;
@@ -37,6 +40,11 @@ pub struct Progress {
     pub is_cleaning: bool,
     /// The peers whose configuration differs, each with the first such field. See [`Event::Mismatch`].
     pub mismatches: Vec<(NodeId, &'static str)>,
+    /// How far this node's clock is ahead of most of its peers' clocks, if that exceeds
+    /// [`Config::drift_max`](crate::Config::drift_max) and the node has a last-writer-wins keyspace. The node is then unhealthy.
+    pub clock_ahead: Option<Duration>,
+    /// The addresses that the nodes of the view have advertised.
+    pub addresses: BTreeMap<NodeId, String>,
     /// How many more members can fail before some key could lose its quorum. It starts at 0, and can be 12 s old. A sans-IO
     /// node reports 0.
     pub fault_tolerance: usize,

@@ -58,6 +58,7 @@ pub use self::typed::{Merge, Typed};
 use crate::io::Event;
 use crate::keyspace::{Keyspace, Manner};
 use crate::node::Status;
+use crate::node::fitness::CLOCK_AHEAD;
 use crate::view::View;
 use crate::{Error, Progress};
 
@@ -118,6 +119,15 @@ impl Store {
         Ok(answer.map_err(StoreError::unanswered)??)
     }
 
+    fn unhealthy(&self, reason: &'static str) -> Unhealthy {
+        match self.0.progress.borrow().clock_ahead {
+            Some(ahead) if reason == CLOCK_AHEAD => {
+                Unhealthy::new(format!("clock drift of {ahead:.1?}: {reason}"))
+            }
+            _ => Unhealthy::new(reason),
+        }
+    }
+
     /// Returns a handle if the keyspace is configured with this consistency mode.
     fn handle(&self, keyspace: KeyspaceId, wanted: Manner) -> Result<handle::Handle, KeyspaceError> {
         match self.0.keyspaces.get(&keyspace) {
@@ -131,7 +141,8 @@ impl Store {
 }
 
 /// The node is healthy once it has [caught up](Store::filled), while it is in the view and not rejected by all other
-/// members, and its storage responds within 5 s. Without a quorum it stays healthy, unless its operations have only failed for 5 s.
+/// members, and its storage responds within 5 s. Its clock must not be [too far ahead](Progress::clock_ahead).
+/// Without a quorum it stays healthy, unless its operations have only failed for 5 s.
 impl quorate_driver::Handle for Store {
     type Status = Status;
     type Event = Event;
@@ -150,7 +161,8 @@ impl quorate_driver::Handle for Store {
 
     fn health(&self) -> Result<(), Unhealthy> {
         self.0.driver.health()?;
-        self.0.unfit.borrow().map_or(Ok(()), |reason| Err(Unhealthy::new(reason)))
+        let unfit = *self.0.unfit.borrow();
+        unfit.map_or(Ok(()), |reason| Err(self.unhealthy(reason)))
     }
 
     async fn shutdown(&self) -> Stop {

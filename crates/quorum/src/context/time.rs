@@ -65,6 +65,11 @@ impl Ctx {
         self.peer_clocks.get(&peer).map(|(then, wall)| *wall + self.now.since(*then))
     }
 
+    /// How far this node's wall clock seems to be ahead of a peer's. The delay of the last handshake adds to it.
+    pub(crate) fn clock_lead(&self, peer: NodeId) -> Option<Duration> {
+        Some(self.clock.time(self.now)?.since(self.peer_wall(peer)?))
+    }
+
     /// When a state transfer or storage scan that has just handled `bytes` may continue.
     pub(crate) fn throttle(&self, bytes: usize) -> Time {
         self.now + Duration::from_nanos(bytes as u64 * 1_000_000_000 / self.config.fill_bytes_per_second)

@@ -101,10 +101,10 @@ fn break_tie(cx: &Ctx, pending: &Pending) -> Verdict {
     }
     let mut others = pending.owners.all();
     others.retain(|member| !tied.contains(&member.node) && !earlier.contains(&member.node));
+    let is_down = |node| cx.is_suspected(node) || !cx.silence(node).is_zero();
     if others.is_empty() {
         Verdict::Again
-    } else if others.iter().any(|member| pending.round.tally.has(member.node) || cx.is_suspected(member.node))
-    {
+    } else if others.iter().any(|member| pending.round.tally.has(member.node) || is_down(member.node)) {
         Verdict::Stands
     } else {
         Verdict::Awaits

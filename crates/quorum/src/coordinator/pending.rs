@@ -3,6 +3,7 @@
 #![cfg_attr(not(feature = "consensus"), expect(dead_code, reason = "the phases of Paxos do not occur"))]
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{NodeId, Time};
@@ -166,13 +167,16 @@ impl Pending {
         self.ask_those(cx, ask, |_| true)
     }
 
-    /// The same request for each wanted replica, in order of preference: this node, its zone, the others, then suspects.
+    /// The same request for each wanted replica, in order of preference: this node, its zone, the others, those that have
+    /// stopped answering, then suspects.
     pub(super) fn ask_those(&self, cx: &Ctx, ask: Ask, is_wanted: impl Fn(NodeId) -> bool) -> Vec<Entry> {
         let local = cx.zone();
         let mut owners = self.owners.all();
         owners.retain(|member| is_wanted(member.node));
         owners.sort_by_key(|member| {
-            (cx.is_suspected(member.node), member.node != cx.config.node, member.zone != local)
+            let node = member.node;
+            let doubts = (cx.is_suspected(node), cx.unconfirmed.contains(&node), cx.silence(node));
+            (doubts, node != cx.config.node, member.zone != local)
         });
         let asks = std::iter::repeat_n(ask, owners.len());
         owners.iter().zip(asks).map(|(member, ask)| Entry::new(member.node, ask)).collect()
@@ -219,6 +223,16 @@ impl Pending {
     /// Whether the token has no room for another under-replicated key, and this read can make room by repairing.
     pub(super) fn token_is_full(&self) -> bool {
         !self.level.is_local() && self.session.as_ref().is_some_and(|token| token.dependencies.is_full())
+    }
+
+    /// How far this node's clock is ahead of the replicas that have rejected the timestamp, if that explains the rejections.
+    pub(super) fn drift(&self, cx: &Ctx) -> Option<Duration> {
+        let rejecting =
+            self.round.entries.iter().filter(|entry| entry.state == State::Refused(Refusal::Drift));
+        rejecting
+            .filter_map(|entry| cx.clock_lead(entry.node))
+            .filter(|lead| *lead > cx.config.drift_max)
+            .min()
     }
 
     /// The error to return if the operation ends now.

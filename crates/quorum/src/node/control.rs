@@ -81,7 +81,12 @@ impl Node {
     }
 
     fn report(&mut self, to: NodeId, token: u64, repairs: bool) {
-        let (lacks, hints) = (self.lacks(true), self.handoff.queued());
+        #[cfg(feature = "procedures")]
+        {
+            self.procedures.polled = Some(self.cx.now);
+        }
+        let lacks = self.lacks(true);
+        let hints = self.handoff.queued();
         let cx = &mut self.cx;
         // The caller may be adding a node whose address it lacks.
         if cx.view.member(to).is_none() && self.peers.addresses.outsiders(cx, to).next().is_some() {

@@ -138,6 +138,7 @@ impl Node {
     pub(super) fn receive(&mut self, from: NodeId, decoded: Result<Envelope, WireError>) {
         let (cx, peers) = (&mut self.cx, &mut self.peers);
         peers.prune(cx);
+        cx.heard_from(from);
         if peers.is_forsaken(from) && !peers.is_older(from) {
             self.transfer.returned(from);
         }
@@ -271,6 +272,10 @@ impl Node {
             return;
         }
         if answer == Answer::Refused(Refusal::Drift) && reply.from != self.cx.config.node {
+            // The peer's clock may have been set since the last handshake.
+            if self.cx.clock_lead(reply.from).is_some_and(|lead| lead <= self.cx.config.drift_max) {
+                self.peers.greet(&mut self.cx, reply.from);
+            }
             self.cx.clock.doubt();
             self.correct_clock();
         }

@@ -4,7 +4,7 @@ use super::Node;
 use crate::context::metadata::Leftovers;
 
 /// The reasons that last until the operator acts.
-pub(crate) const NEEDS_OPERATOR: [&str; 4] = [NOT_MEMBER, JOIN_REFUSED, REJECTED, CLAIMED];
+pub(crate) const NEEDS_OPERATOR: [&str; 5] = [NOT_MEMBER, JOIN_REFUSED, REJECTED, CLAIMED, CLOCK_AHEAD];
 const NOT_MEMBER: &str = "the node is not a member; if it was removed, shut it down, call `add_node` for it or start it on empty storage";
 const JOIN_REFUSED: &str = "the node is not a member, and cannot add itself: its settings differ from the members', or a \
                             member runs an older release; see its log";
@@ -12,6 +12,8 @@ const REJECTED: &str = "the node's cluster, view or placement differs from that 
 const CLAIMED: &str = "the node is a cluster of its own, but a running cluster lists its ID; stop that one, or if this node \
                        has lost its disk, give up its new data and start it with a seed on empty storage";
 pub(crate) const JOINING: &str = "the node is not a member yet; adding it needs all members to be up";
+pub(crate) const CLOCK_AHEAD: &str = "the node's clock is ahead of most other members' clocks by more than `Config::drift_max`, \
+                                      so they reject its last-writer-wins writes; synchronize the clocks";
 
 impl Node {
     /// Why the node should get no requests, if there is a reason.
@@ -25,8 +27,10 @@ impl Node {
             Some(REJECTED)
         } else if !self.cx.standing.is_full {
             Some("the node is waiting for state transfer, or for its cluster to be bootstrapped")
+        } else if self.peers.is_starting() {
+            Some("the node is waiting for its peers' handshakes")
         } else {
-            self.peers.is_starting().then_some("the node is waiting for its peers' handshakes")
+            self.peers.clock_ahead().map(|_| CLOCK_AHEAD)
         }
     }
 

@@ -3,6 +3,9 @@
 use quorate_core::Time;
 
 use super::Node;
+use crate::io::STATE_JOINING;
+use crate::procedure::join_watch::was_silent;
+use crate::procedure::joining::Joining;
 use crate::{Completed, Procedure, ProcedureError, ProcedureId};
 
 impl Node {
@@ -15,13 +18,33 @@ impl Node {
         self.procedures.start(&mut self.cx, procedure)
     }
 
-    /// Has the node add itself, if its storage is new or no view has listed it since.
+    /// Has the node add itself, if its storage is new or its join has not ended since.
     #[cfg(feature = "driver")]
     pub(crate) fn join(&mut self, member: crate::Member, is_new: bool) {
+        self.procedures.seeded = Some(member);
         if self.cx.view.member(member.node).is_none() && (is_new || self.is_joining) {
             self.is_joining = true;
-            self.cx.outbox.write_state(crate::io::STATE_JOINING, &[1]);
-            self.procedures.joining = Some(crate::procedure::joining::Joining::new(&mut self.cx, member));
+            self.cx.outbox.write_state(STATE_JOINING, &[1]);
+            self.procedures.joining = Some(Joining::new(&mut self.cx, member));
+        }
+    }
+
+    /// Decides, after a view change, whether a node that adds itself goes on doing so. The arguments say whether the
+    /// previous view listed the node, and whether the node had yet to catch up in it.
+    ///
+    /// It tries again if the members have dropped it while it was away. If it was there to see it, an operator has removed it.
+    pub(super) fn follow_join(&mut self, was_listed: bool, was_transferring: bool) {
+        let cx = &mut self.cx;
+        let is_dropped = was_listed && cx.view.member(cx.config.node).is_none();
+        if !self.is_joining || !(is_dropped || cx.is_member()) {
+            return;
+        }
+        let was_away = is_dropped && was_transferring && was_silent(cx, self.procedures.polled);
+        if let Some(member) = self.procedures.seeded.filter(|_| was_away) {
+            self.procedures.joining = Some(Joining::new(cx, member));
+        } else {
+            self.is_joining = false;
+            cx.outbox.write_state(STATE_JOINING, &[0]);
         }
     }
 

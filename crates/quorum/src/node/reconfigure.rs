@@ -5,7 +5,6 @@ use quorate_core::{NodeId, StoreId};
 use super::Node;
 use crate::context::metadata::Leftovers;
 use crate::envelope::Hello;
-use crate::io::STATE_JOINING;
 use crate::membership::{check_view, roster};
 use crate::peers::Witness;
 use crate::state_transfer::{Mode, StateTransfer, send_losses};
@@ -58,19 +57,19 @@ impl Node {
         self.flush();
         let epoch = self.cx.epoch;
         let was_serving = self.cx.standing.is_full || self.cx.view.epoch == 0;
+        #[cfg(feature = "procedures")]
+        let was_listed = self.cx.view.member(self.cx.config.node).is_some();
         let Some(keys_moved) = self.membership.install(&mut self.cx, value) else { return };
         self.transfer_source.view_changed();
         if keys_moved {
             self.restart_scan();
         }
-        let cx = &mut self.cx;
         #[cfg(feature = "procedures")]
-        self.procedures.view_changed(cx);
-        // A node that a view has listed does not add itself again after a removal.
-        if self.is_joining && cx.view.member(cx.config.node).is_some() {
-            self.is_joining = false;
-            cx.outbox.write_state(STATE_JOINING, &[0]);
+        {
+            self.procedures.view_changed(&self.cx);
+            self.follow_join(was_listed, self.cx.standing.filled < epoch.view);
         }
+        let cx = &mut self.cx;
         if origin == Origin::New {
             cx.write_standing();
             cx.outbox.fence = cx.write_view();

@@ -97,6 +97,8 @@ impl Node {
             standing,
             losses: states.losses,
             suspected: BTreeSet::new(),
+            unanswered: BTreeMap::new(),
+            unconfirmed: BTreeSet::new(),
             peer_clocks: BTreeMap::new(),
             outbox: Outbox::new(boot),
             counts: Default::default(),

@@ -9,6 +9,13 @@ use quorate_storage::internal::driver::stop_checks::Redundancy;
 use super::Node;
 use crate::Member;
 
+impl Node {
+    /// Tells the node which peers have passed the driver's last probe. An idle node has no other sign that a peer is down.
+    pub(crate) fn report_working(&mut self, working: &BTreeSet<NodeId>) {
+        self.cx.unconfirmed = self.cx.peers().into_iter().filter(|peer| !working.contains(peer)).collect();
+    }
+}
+
 impl Redundancy for Node {
     fn peers(&self) -> Vec<NodeId> {
         self.cx.peers()

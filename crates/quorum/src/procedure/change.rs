@@ -19,6 +19,16 @@ impl Run {
         membership: &mut Membership,
         change: &MemberChange,
     ) -> Result<Step, ProcedureError> {
+        if let Some(node) = self.unknown_node(cx, change) {
+            // A node that has missed a view may not know the newest member, so the others get some time to tell it.
+            let unconfirmed = self.unconfirmed(cx);
+            if unconfirmed.is_empty()
+                || cx.now.since(self.started) >= cx.config.resend_after.saturating_mul(DEAD)
+            {
+                return Err(ProcedureError::UnknownNode { node, members: cx.view.nodes() });
+            }
+            return Ok(Step::Wait(Phase::Connecting, unconfirmed));
+        }
         let target = cx.completed_view();
         let (members, replicas) = change.apply(&target)?;
         let is_met = members == target.members && replicas == target.replicas;
@@ -70,6 +80,17 @@ impl Run {
             Some(member) => Err(ProcedureError::OlderRelease(member.node)),
             None => Ok(self.propose(cx, peers, membership, value)),
         }
+    }
+
+    /// A node to remove that is not known to have been a member. The roster keeps the stores of former members.
+    fn unknown_node(&mut self, cx: &Ctx, change: &MemberChange) -> Option<NodeId> {
+        if self.knows_all_leaving {
+            return None;
+        }
+        let unknown =
+            change.leaving().find(|node| cx.view.member(*node).is_none() && cx.roster.known(*node).is_none());
+        self.knows_all_leaving = unknown.is_none();
+        unknown
     }
 
     fn propose(

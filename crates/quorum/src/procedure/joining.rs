@@ -13,7 +13,6 @@ pub(crate) struct Joining {
 }
 
 impl Joining {
-    #[cfg(feature = "driver")]
     pub(crate) fn new(cx: &mut Ctx, member: crate::Member) -> Self {
         Self {
             attempt: (Procedure::Change(super::MemberChange::new().add_node(member)), Run::new(cx)),

@@ -18,7 +18,8 @@ pub enum Procedure {
 
 /// Nodes to add and remove in one membership change.
 ///
-/// It states a goal, so it can be repeated: a node that is already added or removed needs no work.
+/// It states a goal, so it can be repeated: a node that is already added or removed needs no work. Removing a node that
+/// never was a member is [an error](ProcedureError::UnknownNode).
 ///
 /// ```
 /// use quorate_quorum::procedure::MemberChange;
@@ -201,8 +202,12 @@ pub enum ProcedureError {
         /// As in [`Event::Mismatch`](crate::Event::Mismatch).
         field: &'static str,
     },
-    /// An abort or another change has undone this one.
-    #[error("the change was aborted, or undone by another; check the view before repeating it")]
+    /// An abort or another change has undone this one. The members abort a change if one of its joining nodes is silent for
+    /// 300 times [`resend_after`](crate::Config::resend_after): half a minute by default.
+    #[error(
+        "the change was aborted, as happens if a joining node stays silent, or was undone by another; check the view before \
+         repeating it"
+    )]
     Superseded,
     /// There was no progress for 600 times [`resend_after`](crate::Config::resend_after): a minute by default.
     #[error(
@@ -241,6 +246,18 @@ pub enum ProcedureError {
     /// The node stopped meanwhile. A change that has begun is completed by the other nodes.
     #[error("outcome unknown: the node stopped during the procedure; repeat the call on any node")]
     Stopped,
+    /// A node to remove is no member, and is not known to have been one. Repeating a removal is no error.
+    #[error(
+        "nothing was changed: node {node} is not a member, and never was; the members are {}",
+        list(members)
+    )]
+    #[non_exhaustive]
+    UnknownNode {
+        /// That node.
+        node: NodeId,
+        /// The current and the joining members.
+        members: Vec<NodeId>,
+    },
 }
 
 impl ProcedureError {

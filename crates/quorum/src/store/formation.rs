@@ -37,7 +37,7 @@ struct Board(Arc<Mutex<Notes>>);
 #[derive(Default)]
 struct Notes {
     own: Introduction,
-    /// Nodes with a running store that have contacted this one. The seed may not list them.
+    /// Nodes that have contacted this one, and may have a running store. The seed may not list them.
     running: BTreeSet<NodeId>,
     /// The addresses that senders have given for themselves, for a transport that cannot answer without one.
     addresses: BTreeMap<NodeId, String>,
@@ -67,7 +67,11 @@ pub(super) async fn find_cluster(
     let on_message = move |from: NodeIdentity, message: Incoming| {
         match compat::decode(wire::decode(message.body)?)?.payload {
             Payload::Control(control) => match *control {
-                Control::Seek(addresses) => listening.note_address(from.node, addresses),
+                // Both members and empty processes ask this, and only an answer tells them apart.
+                Control::Seek(addresses) => {
+                    listening.note_address(from.node, addresses);
+                    listening.ask_later(from.node);
+                }
                 // A node that is no member may be all that is left of its cluster.
                 Control::Found(planned, addresses, is_forming) if planned.view.is_member(from.node) => {
                     let start =
@@ -106,15 +110,21 @@ pub(super) async fn find_cluster(
 }
 
 /// Contacts all listed processes, ever more rarely, so that members find each other after their addresses have changed.
+///
+/// A node that the seed does not list keeps contacting them in each interval. If all listed processes start empty, nothing else
+/// tells them that the cluster exists.
 pub(super) async fn keep_in_touch(transport: Arc<dyn Transport>, protocol: ProtocolId, seed: Seed) {
     let (transport, mut listed, mut pause) = (&*transport, Listed::default(), seed.interval);
     let contact = |node| {
         ask_for_view(transport, protocol, node);
-        ready(Ok::<_, Infallible>(()))
+        ready(Ok::<_, Infallible>(Introduction::default()))
     };
     loop {
         let meet = |address: String| async move { meet(transport, &address, contact).await };
-        listed.search(transport, &seed.addresses, seed.stale_max, meet).await;
+        let findings = listed.search(transport, &seed.addresses, seed.stale_max, meet).await;
+        if findings.own_address().is_none() {
+            pause = seed.interval;
+        }
         sleep(pause).await;
         pause = (pause * 2).min(seed.interval * SLOWDOWN_MAX);
     }
@@ -206,8 +216,12 @@ impl Board {
     }
 
     fn saw_store(&self, node: NodeId) {
+        self.lock().own.has_seen_cluster = true;
+        self.ask_later(node);
+    }
+
+    fn ask_later(&self, node: NodeId) {
         let mut notes = self.lock();
-        notes.own.has_seen_cluster = true;
         if notes.running.len() < View::MEMBERS_MAX {
             notes.running.insert(node);
         }

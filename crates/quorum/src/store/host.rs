@@ -250,6 +250,7 @@ impl Host for StoreHost {
             cx.submit(Job::Write(write));
         }
         self.stop_checks.tick(cx.core(), cx.now(), self.unfit.borrow().is_none());
+        cx.core_mut().report_working(self.stop_checks.working());
         self.ticked = true;
         let wall = self.wall.reading();
         cx.handle(Input::Wall(wall));

@@ -31,12 +31,12 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// Says what to do if the node has stopped, is no member and is not adding itself, or is rejected by its cluster. A
-    /// removed node first hands over its records.
+    /// Says what to do if the node has stopped, is no member and is not adding itself, is rejected by its cluster, or has a
+    /// clock that is too far ahead. A removed node first hands over its records.
     pub async fn ready(&self) -> Result<(), Unhealthy> {
         let is_final = |unfit: &Option<&str>| unfit.is_none_or(|reason| NEEDS_OPERATOR.contains(&reason));
         match self.0.unfit.clone().wait_for(is_final).await.map(|unfit| *unfit) {
-            Ok(Some(reason)) => Err(Unhealthy::new(reason)),
+            Ok(Some(reason)) => Err(self.unhealthy(reason)),
             Ok(None) => self.0.driver.health(),
             Err(_) => Err(Unhealthy::stopped("the node has stopped")),
         }

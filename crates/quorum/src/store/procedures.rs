@@ -36,6 +36,7 @@ impl Store {
 
     /// Removes a live or dead node, and returns when it may be switched off. It also cancels that node's unfinished join.
     ///
+    /// An ID that never was a member's is [an error](ProcedureError::UnknownNode), which lists the members.
     /// A node that is silent for 5 s counts as dead, and is listed in [`Completed::unreachable`].
     /// [`change_members`](Self::change_members) gives the guarantees, errors and cancel safety.
     ///
@@ -76,7 +77,8 @@ impl Store {
     /// called on any node, repeated, and run beside other changes. [`progress`](Self::progress) shows how far it is.
     ///
     /// It needs all nodes that stay or join, a majority of the current members, and a majority of each key's replicas.
-    /// Remove dead nodes together, with [`MemberChange::remove_lost_node`] if they are too many for that.
+    /// Remove dead nodes together, with [`MemberChange::remove_lost_node`] if they are too many for that. If a joining
+    /// node is silent for half a minute, the members [abort the change](ProcedureError::Superseded).
     ///
     /// # Cancel safety
     ///

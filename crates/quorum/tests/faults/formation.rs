@@ -1,5 +1,6 @@
 //! Processes with one configuration and one seed.
 
+use quorate_quorum::procedure::MemberChange;
 use quorate_quorum::view::Zone;
 use quorate_quorum::{Handle, Seed};
 use quorate_storage::backup::restore;
@@ -264,4 +265,66 @@ async fn backups_restore_with_the_usual_seed_and_a_node_without_one_catches_up()
     );
     assert_eq!(records(&disks[2]), KEYS);
     assert_data(&restored.2).await;
+}
+
+/// Starts node 4, and stops it as soon as a view lists it.
+async fn abandon_join(network: &Network, member: &Store, own: &SimulatedStorage) {
+    let joining = start_with(network, 4, "d", own, Seed::new(NAME, 3)).await.expect("the node starts");
+    joining.viewed(2).await.expect("the node runs");
+    stop(network, &joining).await;
+    settle().await;
+    assert!(member.view().next.is_some(), "a restart of the node would still be in time");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_members_abort_a_join_whose_node_stays_silent() {
+    let (network, stores, disks) = cluster().await;
+    abandon_join(&network, &stores[1], &disk(4)).await;
+    stop(&network, &stores[0]).await;
+    sleep(Duration::from_secs(30)).await;
+    assert_eq!(stores[1].view().next, None);
+    write_keys(&stores[1], Level::QUORUM).await;
+
+    let _first = start(&network, 1, "a", &disks[0]).await;
+    let five = start(&network, 5, "e", &disk(5)).await;
+    assert_eq!(five.view().members, Vec::from_iter(members([1, 2, 3, 5])));
+    assert_data(&five).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_whose_join_was_aborted_while_it_was_off_adds_itself_again() {
+    let (network, stores, _) = cluster().await;
+    let own = disk(4);
+    abandon_join(&network, &stores[0], &own).await;
+    sleep(Duration::from_secs(30)).await;
+    assert_eq!(stores[0].view().nodes().len(), 3);
+    let returned = start(&network, 4, "d", &own).await;
+    assert_eq!(returned.view().members, Vec::from_iter(members(1..=4)));
+    assert_data(&returned).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn seed_nodes_that_are_removed_and_start_empty_form_no_second_store() {
+    for new_ids in [[1, 2, 3], [7, 8, 9]] {
+        let (network, stores, _) = cluster().await;
+        let mut others = Vec::new();
+        for (node, place) in [(4, "d"), (5, "e"), (6, "f")] {
+            others.push(start(&network, node, place, &disk(node.into())).await);
+        }
+        let seed_nodes = MemberChange::new().remove_node(1).remove_node(2).remove_node(3);
+        others[0].change_members(seed_nodes).await.unwrap();
+        for store in &stores {
+            stop(&network, store).await;
+        }
+        // By now, a node that the seed lists would search it only twice a minute.
+        sleep(Duration::from_secs(35)).await;
+        let disks = [11, 12, 13].map(disk);
+        let emptied = tokio::join!(
+            start(&network, new_ids[0], "a", &disks[0]),
+            start(&network, new_ids[1], "b", &disks[1]),
+            start(&network, new_ids[2], "c", &disks[2])
+        );
+        assert_data(&emptied.0).await;
+        assert_eq!(others[0].view().nodes().len(), 6);
+    }
 }

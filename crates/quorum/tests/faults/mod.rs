@@ -2,9 +2,11 @@
 
 mod backups;
 mod changes;
+mod clocks;
 mod cluster_names;
 mod configuration;
 mod damage;
+mod dead_replicas;
 mod formation;
 mod hints;
 mod identity;

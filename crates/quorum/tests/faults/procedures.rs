@@ -276,3 +276,41 @@ async fn a_new_node_adds_another_new_node() {
     let completed = two.change_members(MemberChange::new().add_node(2).add_node(3)).await.unwrap();
     assert_eq!(ids(&completed.view), [1, 2, 3]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn removing_a_node_that_never_was_a_member_lists_the_members() {
+    let network = Network::new();
+    let (stores, _) = cluster(&network, 3).await;
+    for change in [MemberChange::new().remove_node(9), MemberChange::new().remove_node(3).remove_lost_node(9)]
+    {
+        let error = stores[0].change_members(change).await.unwrap_err();
+        assert!(
+            error.to_string().ends_with("node 9 is not a member, and never was; the members are 1, 2, 3")
+        );
+        assert_eq!(error.outcome(), Outcome::NotDone);
+    }
+    assert_eq!(stores[0].view(), view(3));
+
+    // A removal can still be repeated, also on a node that has joined since.
+    stores[0].remove_node(3).await.unwrap();
+    stores[2].shutdown().await;
+    let new = join(&network, 4, &disk(4), 1).await.unwrap();
+    new.add_node(4).await.unwrap();
+    for store in [&stores[1], &new] {
+        assert_eq!(ids(&store.remove_node(3).await.unwrap().view), [1, 2, 4]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn adding_a_node_that_goes_silent_fails_and_leaves_no_change_open() {
+    let network = Network::new();
+    let (stores, _) = cluster(&network, 3).await;
+    let _new = join(&network, 4, &disk(4), 1).await.unwrap();
+    let silence = async {
+        stores[0].viewed(2).await.unwrap();
+        network.links.isolate(NodeId::new(4));
+    };
+    let (added, ()) = tokio::join!(stores[0].add_node(4), silence);
+    assert_eq!(added, Err(ProcedureError::Superseded));
+    assert_eq!(ids(&stores[0].view()), [1, 2, 3]);
+}

@@ -124,6 +124,11 @@ impl StopChecks {
         self.working.is_empty() && !core.peers().is_empty()
     }
 
+    /// The peers whose latest answer to the periodic question was yes.
+    pub fn working(&self) -> &BTreeSet<NodeId> {
+        &self.working
+    }
+
     /// Whether the peers that last answered are enough for this node's calls.
     pub fn reaches_enough(&self, core: &impl Redundancy) -> bool {
         core.serves_with(&(&self.working | &[self.transport.local().node].into()))

@@ -1,0 +1,27 @@
+//! Tracks which peers have stopped answering, so that they are asked last without a failure detector.
+
+use std::time::Duration;
+
+use quorate_core::NodeId;
+
+use super::Ctx;
+
+impl Ctx {
+    /// Notes that a peer was sent something that it would answer.
+    pub(crate) fn expect_answer(&mut self, peer: NodeId) {
+        if self.view.member(peer).is_some() {
+            self.unanswered.entry(peer).or_insert(self.now);
+        }
+    }
+
+    /// Notes that a message has come from a peer.
+    pub(crate) fn heard_from(&mut self, peer: NodeId) {
+        self.unanswered.remove(&peer);
+    }
+
+    /// How long a peer has sent nothing although it was asked. Zero until its answer is overdue.
+    pub(crate) fn silence(&self, peer: NodeId) -> Duration {
+        let waited = self.unanswered.get(&peer).map_or(Duration::ZERO, |asked| self.now.since(*asked));
+        if waited >= self.config.resend_after { waited } else { Duration::ZERO }
+    }
+}
