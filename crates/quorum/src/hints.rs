@@ -248,6 +248,15 @@ impl Shelf {
         self.look(now, wall).inspect_err(|_| self.has_failed = true)
     }
 
+    /// Writes the buffered hints without a sync. A full disk is left to the sync that follows.
+    #[cfg(feature = "driver")]
+    pub(crate) fn flush(&mut self) -> Result<(), StorageError> {
+        match self.log.flush() {
+            Err(StorageError::Full) => Ok(()),
+            flushed => flushed.inspect_err(|_| self.has_failed = true),
+        }
+    }
+
     fn look(&mut self, now: Time, wall: Time) -> Result<Vec<Due>, StorageError> {
         if *self.mark_at.get_or_insert(now + EACH) <= now {
             match self.log.mark() {

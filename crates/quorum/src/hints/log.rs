@@ -19,6 +19,12 @@ pub trait HintLog: Send + 'static {
     /// Removes a replica's hints below `index`. If a crash undoes the removal, they are replayed again, which is safe.
     fn remove_before(&mut self, owner: NodeId, index: u64) -> Result<(), StorageError>;
 
+    /// Writes the hints that the log has buffered, without a sync. A log that shares the node's storage can then share its
+    /// sync too. The default does nothing.
+    fn flush(&mut self) -> Result<(), StorageError> {
+        Ok(())
+    }
+
     /// Makes all appended hints durable.
     fn sync(&mut self) -> Result<(), StorageError>;
 

@@ -130,6 +130,10 @@ impl HintLog for SharedHints {
         if index > first + count { inner.log.remove_before(owner, index - count) } else { Ok(()) }
     }
 
+    fn flush(&mut self) -> Result<(), StorageError> {
+        self.lock().log.flush()
+    }
+
     fn sync(&mut self) -> Result<(), StorageError> {
         self.lock().log.sync()
     }

@@ -19,11 +19,13 @@ pub(crate) struct HintsInStorage {
     storage: SharedStorage,
     /// The first index and the end of each target's hints.
     indexes: BTreeMap<NodeId, (u64, u64)>,
+    /// The hints since the last flush, by target and index. They share one write, which is a transaction in a database.
+    unwritten: BTreeMap<(NodeId, u64), Bytes>,
 }
 
 impl HintsInStorage {
     pub(crate) fn new(storage: SharedStorage) -> Self {
-        Self { storage, indexes: BTreeMap::new() }
+        Self { storage, indexes: BTreeMap::new(), unwritten: BTreeMap::new() }
     }
 
     fn note(&mut self, owner: NodeId, index: u64) {
@@ -52,12 +54,15 @@ impl HintLog for HintsInStorage {
     }
 
     fn append(&mut self, owner: NodeId, index: u64, hint: &Bytes) -> Result<(), StorageError> {
-        self.storage.write(&[write(owner, index, hint)])?;
+        self.unwritten.insert((owner, index), hint.clone());
         self.note(owner, index);
         Ok(())
     }
 
     fn read(&self, owner: NodeId, index: u64) -> Result<Option<Bytes>, StorageError> {
+        if let Some(hint) = self.unwritten.get(&(owner, index)) {
+            return Ok(Some(hint.clone()));
+        }
         let key = key(owner, index);
         Ok(self.storage.get(&key)?.and_then(|stored| verify(&key, &stored)))
     }
@@ -67,11 +72,24 @@ impl HintLog for HintsInStorage {
         if index < end {
             self.indexes.insert(owner, (index.max(first), end));
         }
+        self.unwritten.retain(|(target, at), _| *target != owner || *at >= index);
         let removal = |index| Write::Record { key: key(owner, index), record: None };
         self.storage.write(&(first..index.min(end)).map(removal).collect::<Vec<_>>())
     }
 
+    fn flush(&mut self) -> Result<(), StorageError> {
+        if self.unwritten.is_empty() {
+            return Ok(());
+        }
+        let batch = self.unwritten.iter().map(|((owner, index), hint)| write(*owner, *index, hint));
+        // After a failure they stay buffered, because a full disk may have room again.
+        self.storage.write(&Vec::from_iter(batch))?;
+        self.unwritten.clear();
+        Ok(())
+    }
+
     fn sync(&mut self) -> Result<(), StorageError> {
+        self.flush()?;
         self.storage.sync()
     }
 

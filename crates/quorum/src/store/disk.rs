@@ -6,7 +6,8 @@ use quorate_core::Time;
 use quorate_storage::internal::LOG_TARGET;
 use quorate_storage::internal::driver::SyncedWrite;
 use quorate_storage::internal::driver::health::HealthCheck;
-use quorate_storage::{Storage, StorageError};
+use quorate_storage::internal::shared::write_bytes;
+use quorate_storage::{Key, Storage, StorageError, Write};
 
 use super::host::StoreHost;
 use crate::hints::{Due, Shelf};
@@ -35,6 +36,14 @@ pub(super) struct HintCounts {
 /// Written by the storage worker, and read by the node's task.
 #[derive(Clone, Default)]
 pub(super) struct SharedHintCounts(Arc<Mutex<HintCounts>>);
+
+/// The core's batches that wait to be written as one. Each write is a transaction in a database, and the core seals a batch
+/// in each turn.
+#[derive(Default)]
+struct Unwritten {
+    writes: Vec<Write>,
+    bytes: usize,
+}
 
 /// A unit of storage work.
 pub(crate) enum Job {
@@ -65,12 +74,16 @@ impl quorate_driver::Storage<StoreHost> for Disk {
         mut done: impl FnMut(Input),
     ) -> Result<(), Arc<StorageError>> {
         let Self { storage, shelf, now: shelf_now, wall: shelf_wall, removed, hints: counts } = self;
-        let (mut newest, mut hints, mut is_changed) = (None, Vec::new(), false);
+        let mut newest = None;
+        let mut hints = Vec::new();
+        let mut is_changed = false;
+        let mut unwritten = Unwritten::default();
         for job in jobs {
             is_changed |= matches!(job, Job::Hints { .. } | Job::Output(Output::KeepHint { .. }));
             let job = match job {
                 Job::Output(job) => job,
                 Job::Write(write) => {
+                    unwritten.write_to(storage.as_mut())?;
                     write.run(storage.as_mut())?;
                     continue;
                 }
@@ -99,14 +112,18 @@ impl quorate_driver::Storage<StoreHost> for Disk {
             };
             match job {
                 Output::Persist { id, batch } => {
-                    storage.write(&batch)?;
+                    unwritten.add(batch, storage.as_mut())?;
                     newest = Some(id);
                 }
                 Output::Load { key } => {
+                    if unwritten.has(&key) {
+                        unwritten.write_to(storage.as_mut())?;
+                    }
                     let record = storage.get(&key)?;
                     done(Input::Loaded { key, record });
                 }
                 Output::Scan { id, keyspace, from, bytes_max } => {
+                    unwritten.write_to(storage.as_mut())?;
                     let scanned = storage.scan(keyspace, &from, bytes_max)?;
                     done(Input::Scanned { id, scanned });
                 }
@@ -119,12 +136,15 @@ impl quorate_driver::Storage<StoreHost> for Disk {
                 Output::Send { .. } | Output::Reply { .. } | Output::Event(_) => {}
             }
         }
+        unwritten.write_to(storage.as_mut())?;
+        // Hints in the storage share the sync of the records.
+        let is_flushed = hints.is_empty() || note(shelf.flush()).is_some();
         if let Some(newest) = newest {
             storage.sync()?;
             done(Input::Persisted(newest));
         }
         // After a failure of the hint log, the node continues without hints.
-        let is_synced = hints.is_empty() || note(shelf.sync()).is_some();
+        let is_synced = hints.is_empty() || (is_flushed && note(shelf.sync()).is_some());
         if is_changed {
             let mut counts = counts.lock();
             let rejected =
@@ -147,6 +167,30 @@ impl quorate_driver::Storage<StoreHost> for Disk {
     }
 }
 
+impl Unwritten {
+    fn add(&mut self, mut batch: Vec<Write>, storage: &mut dyn Storage) -> Result<(), StorageError> {
+        self.bytes += batch.iter().map(write_bytes).sum::<usize>();
+        self.writes.append(&mut batch);
+        if self.writes.len() >= UNWRITTEN_MAX || self.bytes >= UNWRITTEN_BYTES_MAX {
+            self.write_to(storage)?;
+        }
+        Ok(())
+    }
+
+    fn has(&self, wanted: &Key) -> bool {
+        self.writes.iter().any(|write| matches!(write, Write::Record { key, .. } if key == wanted))
+    }
+
+    fn write_to(&mut self, storage: &mut dyn Storage) -> Result<(), StorageError> {
+        if !self.writes.is_empty() {
+            storage.write(&self.writes)?;
+            self.writes.clear();
+            self.bytes = 0;
+        }
+        Ok(())
+    }
+}
+
 impl SharedHintCounts {
     pub(super) fn get(&self) -> HintCounts {
         *self.lock()
@@ -163,3 +207,7 @@ fn note<T>(result: Result<T, StorageError>) -> Option<T> {
         .inspect_err(|error| tracing::warn!(target: LOG_TARGET, %error, "hint log failed; hints may be lost, check its disk"))
         .ok()
 }
+
+/// Each read searches the unwritten records.
+const UNWRITTEN_MAX: usize = 512;
+const UNWRITTEN_BYTES_MAX: usize = 1 << 20;
