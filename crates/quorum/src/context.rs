@@ -16,6 +16,7 @@ use quorate_storage::{Key, KeyspaceId};
 use self::losses::Losses;
 use self::metadata::{Leftovers, Standing};
 pub(super) use self::outbox::{Asker, Deferred, Outbox};
+use super::crdt::DataType;
 use super::envelope::{Envelope, Payload, compat};
 use super::layout::Layout;
 use super::membership::message::Control;
@@ -123,6 +124,10 @@ impl Ctx {
 
     pub(super) fn manner_of(&self, keyspace: KeyspaceId) -> Option<Manner> {
         self.config.keyspaces.get(&keyspace).map(|keyspace| keyspace.manner)
+    }
+
+    pub(super) fn data_type_of(&self, keyspace: KeyspaceId) -> Option<DataType> {
+        self.config.keyspaces.get(&keyspace)?.data_type()
     }
 
     pub(super) fn event(&mut self, event: Event) {

@@ -15,8 +15,10 @@ mod promises;
 mod read;
 mod repair;
 mod round;
+mod shrink;
 mod spread;
 mod start;
+mod update;
 mod write;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -84,6 +84,8 @@ pub(crate) struct Hello {
     pub(crate) keyspaces: Vec<Entry>,
     /// [`Support::Lacking`] in version 2.
     pub(crate) support: Support,
+    /// The support for record format 2. [`Support::Lacking`] up to release 0.1.3.
+    pub(crate) features: Support,
     pub(crate) version: Version,
     /// Empty in version 2.
     pub(crate) addresses: Addresses,
@@ -177,7 +179,7 @@ impl Hello {
 
     /// The first difference that a rolling restart may cause.
     pub(crate) fn difference(&self, other: &Self) -> Option<&'static str> {
-        let mode = |entry: &Entry| (entry.keyspace, entry.manner);
+        let mode = |entry: &Entry| (entry.keyspace, entry.kind);
         if !self.keyspaces.iter().map(mode).eq(other.keyspaces.iter().map(mode)) {
             Some("keyspaces")
         } else if self.secret.zip(other.secret).is_some_and(|(ours, theirs)| ours != theirs) {

@@ -114,6 +114,18 @@ pub enum Error {
         /// The difference between the clocks, at their last comparison.
         ahead: Duration,
     },
+    /// The write needs a feature that a member lacks, or may lack. Nothing was sent.
+    #[error(
+        "request rejected: node {peer} is not known to support {feature}; upgrade all members to a release after 0.1.3, and \
+         start each of them once"
+    )]
+    #[non_exhaustive]
+    Unsupported {
+        /// A member that runs an older release, or has not answered since the upgrade or the bootstrap.
+        peer: NodeId,
+        /// The feature.
+        feature: &'static str,
+    },
 }
 
 impl Error {
@@ -129,6 +141,7 @@ impl Error {
             | Self::Behind
             | Self::SessionExpired
             | Self::Mismatch { .. }
+            | Self::Unsupported { .. }
             | Self::TooLate => Outcome::NotDone,
         }
     }

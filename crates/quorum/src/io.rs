@@ -185,6 +185,8 @@ pub(crate) const STATE_ADDRESSES: StateName = StateName(14);
 pub(crate) const STATE_LOST: StateName = StateName(17);
 /// One byte, which is 1 from when the node finds a cluster behind its seed until a view lists it.
 pub(crate) const STATE_JOINING: StateName = StateName(18);
+/// Present once all members were known to read record format 2.
+pub(crate) const STATE_FEATURES: StateName = StateName(19);
 
 /// An event for logs and metrics.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,9 +6,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use bytes::Bytes;
 pub use quorate_storage::{Key, KeyspaceId, MergeFn};
 
+use crate::crdt::DataType;
 pub use crate::operation::{Conflict, Context};
 #[cfg(feature = "scan")]
-pub use crate::store::Page;
+pub use crate::store::scan::{KeyRange, Page, RangePage};
 #[cfg(feature = "driver")]
 pub use crate::store::{Causal, LastWriter, Register, Siblings};
 #[cfg(all(feature = "driver", feature = "consensus"))]
@@ -86,7 +87,6 @@ impl fmt::Display for Manner {
 /// abort the process.
 static UNMERGED: [u8; 8] = *b"unmerged";
 
-#[cfg(feature = "typed")]
 pub(crate) fn unmerged() -> Bytes {
     Bytes::from_static(&UNMERGED)
 }
@@ -125,8 +125,54 @@ impl Keyspace {
     #[cfg(feature = "consensus")]
     pub const CONSENSUS: Self = Self { manner: Manner::Consensus, merge: None };
 
+    /// A keyspace in which each key holds an observed-remove [set](crate::crdt).
+    #[doc(alias("CRDT", "OR-set", "ORSWOT"))]
+    pub const SET: Self = Self::merged(DataType::Set.marker());
+    /// A keyspace in which each key holds an observed-remove [map](crate::crdt).
+    #[doc(alias = "OR-map")]
+    pub const MAP: Self = Self::merged(DataType::Map.marker());
+    /// A keyspace in which each key holds a [counter](crate::crdt).
+    #[doc(alias = "PN-counter")]
+    pub const COUNTER: Self = Self::merged(DataType::Counter.marker());
+
     /// A causal keyspace whose siblings are combined by `merge`. For serde values, use `merged_as`.
     pub const fn merged(merge: MergeFn) -> Self {
         Self { manner: Manner::Causal, merge: Some(merge) }
+    }
+
+    pub(crate) fn data_type(&self) -> Option<DataType> {
+        let merge = self.merge?;
+        DataType::ALL.into_iter().find(|data_type| std::ptr::fn_addr_eq(merge, data_type.marker()))
+    }
+
+    pub(crate) fn kind(&self) -> Kind {
+        self.data_type().map_or(Kind::Plain(self.manner), Kind::Crdt)
+    }
+}
+
+/// What all users of a keyspace must agree on: its consistency mode, or its data type.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Kind {
+    Plain(Manner),
+    Crdt(DataType),
+}
+
+impl Kind {
+    pub(crate) const fn manner(self) -> Manner {
+        match self {
+            Self::Plain(manner) => manner,
+            Self::Crdt(_) => Manner::Causal,
+        }
+    }
+
+    pub(crate) const fn to_u8(self) -> u8 {
+        match self {
+            Self::Plain(manner) => manner.to_u8(),
+            Self::Crdt(data_type) => data_type.to_u8(),
+        }
+    }
+
+    pub(crate) fn from_u8(byte: u8) -> Option<Self> {
+        Manner::from_u8(byte).map(Self::Plain).or(DataType::from_u8(byte).map(Self::Crdt))
     }
 }

@@ -11,13 +11,14 @@ use quorate_storage::internal::wire::Reader;
 use quorate_storage::{Key, KeyspaceId};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::{Config, Manner, Member, View};
+use crate::keyspace::Kind;
+use crate::{Config, Member, View};
 
 /// The fingerprint of one keyspace.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Entry {
     pub(crate) keyspace: KeyspaceId,
-    pub(crate) manner: Manner,
+    pub(crate) kind: Kind,
     pub(crate) placement: u64,
 }
 
@@ -32,14 +33,14 @@ pub(crate) struct Layout {
 impl Entry {
     pub(crate) fn encode(&self, out: &mut BytesMut) {
         out.put_u32_le(self.keyspace.get());
-        out.put_u8(self.manner.to_u8());
+        out.put_u8(self.kind.to_u8());
         out.put_u64_le(self.placement);
     }
 
     pub(crate) fn decode(reader: &mut Reader) -> Result<Self, WireError> {
         let keyspace = KeyspaceId::new(reader.u32()?);
-        let manner = Manner::from_u8(reader.u8()?).ok_or(WireError::Field("manner"))?;
-        Ok(Self { keyspace, manner, placement: reader.u64()? })
+        let kind = Kind::from_u8(reader.u8()?).ok_or(WireError::Field("manner"))?;
+        Ok(Self { keyspace, kind, placement: reader.u64()? })
     }
 }
 
@@ -49,7 +50,7 @@ impl Layout {
         self.joint.clear();
         for (&keyspace, settings) in &config.keyspaces {
             let [current, joint] = placements(config, view, next_replicas, keyspace);
-            let entry = Entry { keyspace, manner: settings.manner, placement: current };
+            let entry = Entry { keyspace, kind: settings.kind(), placement: current };
             self.current.entry(keyspace).or_insert((entry, false)).0 = entry;
             self.joint.push(Entry { placement: joint, ..entry });
         }
@@ -63,9 +64,9 @@ impl Layout {
                     "keyspaces",
                     "lacks a keyspace that the storage holds; restore it, or use `retire_keyspace`",
                 ),
-                Some((configured, _)) if configured.manner != entry.manner => (
+                Some((configured, _)) if configured.kind != entry.kind => (
                     "keyspaces",
-                    "gives a stored keyspace another consistency mode; restore it, and use a new ID",
+                    "gives a stored keyspace another consistency mode or data type; restore it, and use a new ID",
                 ),
                 Some((configured, _)) if configured.placement != entry.placement => {
                     ("strategy", "places keys differently than when they were stored; restore it")
@@ -78,7 +79,7 @@ impl Layout {
             return Err(ConfigError { field, reason }.logged(format_args!(
                 "keyspace {} is stored as {:?}",
                 entry.keyspace.get(),
-                entry.manner
+                entry.kind
             )));
         }
         Ok(())

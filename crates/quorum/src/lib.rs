@@ -10,11 +10,12 @@
 #![cfg_attr(not(feature = "procedures"), doc = "[`Store::remove_node`]: #features")]
 #![cfg_attr(not(feature = "procedures"), doc = "[`Store::repair`]: #features")]
 #![cfg_attr(not(feature = "redb"), doc = "[`Redb`]: #features")]
-#![cfg_attr(not(feature = "scan"), doc = "[`LastWriter::scan`]: #features")]
+#![cfg_attr(not(feature = "scan"), doc = "[`LastWriter::scan_range`]: #features")]
 #![cfg_attr(not(feature = "typed"), doc = "[`LastWriter::typed`]: #features")]
 #![cfg_attr(not(feature = "typed"), doc = "[`Typed`]: #features")]
 #![cfg_attr(not(feature = "wal"), doc = "[`HintsOnDisk`]: #features")]
 //! [consistency]: manual::consistency
+//! [data types]: manual::data_types
 //! [design]: manual::design
 //! [operations]: manual::operations
 //! [start]: manual::operations#start-a-cluster
@@ -24,17 +25,21 @@
 //! [`AnswerTimes`]: status::AnswerTimes
 //! [`Builder::failure_detector`]: Builder::failure_detector
 //! [`Builder::seed`]: Builder::seed
+//! [`client::Client`]: client::Client
 //! [`Config`]: Config
 //! [`Consensus`]: keyspace::Consensus
+//! [`crdt::Counter`]: crdt::Counter
+//! [`crdt::Map`]: crdt::Map
+//! [`crdt::Set`]: crdt::Set
 //! [`Error::Indeterminate`]: error::Error::Indeterminate
 //! [`Handle`]: Handle
 //! [`HintsOnDisk`]: hints::HintsOnDisk
 //! [`keyspace::Causal`]: keyspace::Causal
 //! [`keyspace::LastWriter`]: keyspace::LastWriter
-//! [`LastWriter::scan`]: keyspace::LastWriter::scan
+//! [`LastWriter::put_with_ttl`]: keyspace::LastWriter::put_with_ttl
+//! [`LastWriter::scan_range`]: keyspace::LastWriter::scan_range
 //! [`LastWriter::typed`]: keyspace::LastWriter::typed
 //! [`Level`]: Level
-//! [`Level::QUORUM`]: Level::QUORUM
 //! [`level::Sloppy`]: level::Sloppy
 //! [`Levels`]: level::Levels
 //! [`protocol::Node`]: protocol::Node
@@ -66,7 +71,10 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+#[cfg(feature = "driver")]
+pub mod client;
 pub mod config;
+pub mod crdt;
 pub mod error;
 pub mod handle;
 pub mod hints;
@@ -83,6 +91,7 @@ pub mod wire;
 
 // The other components. Each owns its state and does not know the node.
 mod anti_entropy;
+mod cleanup;
 mod coordinator;
 mod hinted_handoff;
 mod membership;
@@ -116,9 +125,11 @@ mod staleness;
 mod tally;
 mod version;
 
+pub use config::Config;
 #[cfg(all(feature = "driver", feature = "procedures"))]
 pub use config::Seed;
-pub use config::{Config, Start};
+#[doc(hidden)]
+pub use config::Start;
 pub use keyspace::Keyspace;
 // Some rustdoc versions index the aliases of a re-export only, not those of its item.
 #[doc(alias = "consistency level")]
@@ -129,7 +140,10 @@ pub use quorate_driver::Handle;
 pub use quorate_storage as storage;
 pub use quorate_storage::{KeyspaceId, MemoryStorage};
 #[cfg(feature = "driver")]
-pub use store::{Builder, QUORUM_PROTOCOL, Store};
+#[doc(hidden)]
+pub use store::QUORUM_PROTOCOL;
+#[cfg(feature = "driver")]
+pub use store::{Builder, Store};
 pub use view::{Member, View};
 
 // Lets the crate's own modules import any public type from the root.

@@ -1,4 +1,9 @@
-//! Consistency, operations, design and testing.
+//! Data types, consistency, operations, design and testing.
+
+/// [consistency]: crate::manual::consistency
+///
+#[cfg_attr(any(not(doctest), feature = "typed"), doc = include_str!("../docs/data-types.md"))]
+pub mod data_types {}
 
 #[doc = include_str!("../docs/consistency.md")]
 ///

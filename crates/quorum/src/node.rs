@@ -178,10 +178,11 @@ impl Node {
         let step =
             self.storage_scan.wake(&mut self.cx, &self.peers, &mut self.replica, &mut self.maintenance);
         self.after_scan(step);
-        let Maintenance { tombstones, repair, .. } = &mut self.maintenance;
+        let Maintenance { tombstones, repair, cleanup, .. } = &mut self.maintenance;
         tombstones.wake(&mut self.cx, &mut self.coordinator);
         repair.wake(&mut self.cx, &mut self.coordinator);
-        self.sweep.wake(&mut self.cx, tombstones, repair);
+        cleanup.wake(&mut self.cx, &mut self.coordinator);
+        self.sweep.wake(&mut self.cx, &mut self.maintenance);
         self.maintenance.anti_entropy.wake(&mut self.cx);
         while let Some((to, key)) = self.maintenance.anti_entropy.push.next(self.cx.now) {
             self.submit(key, Job::Push { to });
@@ -327,7 +328,8 @@ impl Core for Node {
             self.maintenance.anti_entropy.deadline(&self.cx),
             self.maintenance.tombstones.schedule.deadline(),
             self.maintenance.repair.schedule.deadline(),
-            self.sweep.deadline(&self.cx, &self.maintenance.tombstones, &self.maintenance.repair),
+            self.maintenance.cleanup.deadline(&self.cx),
+            self.sweep.deadline(&self.cx, &self.maintenance),
             #[cfg(feature = "scan")]
             self.scans.deadline(),
             #[cfg(feature = "procedures")]

@@ -1,5 +1,7 @@
 //! Client operations and their results.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use quorate_causality::VersionVector;
 use quorate_core::Time;
@@ -63,6 +65,14 @@ pub enum Action {
     Change(Change),
 }
 
+impl Action {
+    /// Writes a last-writer-wins value that expires after `ttl`.
+    #[doc(alias("TTL", "time to live"))]
+    pub fn put_with_ttl(level: Level, value: Bytes, ttl: Duration) -> Self {
+        Self::Put { level, value: Some(value), context: Context { ttl: Some(ttl), ..Context::default() } }
+    }
+}
+
 /// An operation on a consensus register.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Change {
@@ -88,6 +98,8 @@ pub struct Context {
     pub(crate) seen: Seen,
     /// The observed causal writes that may reappear under another dot.
     pub(crate) writes: Vec<u64>,
+    /// The time to live of the write. It is here because `Action` is a released type that cannot gain a field.
+    pub(crate) ttl: Option<Duration>,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]

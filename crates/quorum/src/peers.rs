@@ -7,6 +7,7 @@
 mod addresses;
 mod drift;
 mod encoding;
+mod features;
 mod flight;
 mod forsaken;
 mod marks;
@@ -44,6 +45,8 @@ pub(crate) struct Peers {
     claim: Option<(NodeId, Time)>,
     drift: drift::Drift,
     pub(super) encoding: Encoding,
+    /// Whether all members were known to read record format 2.
+    pub(super) has_features: bool,
     pub(super) addresses: Addresses,
     pub(super) origin: origin::Origin,
 }
@@ -63,6 +66,7 @@ struct Link {
     acknowledged: u64,
     flight: Flight,
     support: Option<Support>,
+    features: Option<Support>,
     /// The view epoch of the peer's latest hello.
     epoch: u64,
     /// The version of that hello.
@@ -107,6 +111,7 @@ impl Peers {
             claim: None,
             drift: drift::Drift::default(),
             encoding: Encoding::default(),
+            has_features: false,
             addresses: Addresses::default(),
             origin: origin::Origin::default(),
         }
@@ -220,8 +225,11 @@ impl Peers {
 
     /// The peer has rejected a hello, so it runs 0.1.0.
     pub(crate) fn legacy_detected(&mut self, cx: &mut Ctx, peer: NodeId) {
-        self.links
-            .insert(peer, Link { state: State::Legacy, support: Some(Support::Lacking), ..Link::default() });
+        let lacking = Some(Support::Lacking);
+        self.links.insert(
+            peer,
+            Link { state: State::Legacy, support: lacking, features: lacking, ..Link::default() },
+        );
         cx.peer_clocks.remove(&peer);
     }
 
@@ -335,6 +343,7 @@ impl Peers {
             stores: self.origin.stores(cx, peer, &self.marks.cluster),
             keyspaces: cx.layout.joint().to_vec(),
             support: self.support(cx),
+            features: self.feature_support(),
             version: Version::V4(Provenance {
                 has_plan: cx.plan.is_some(),
                 is_configured: is_new && cx.plan.is_none(),
@@ -376,10 +385,17 @@ impl Peers {
         }
         if conflict.is_none() {
             self.support_reported(cx, from, epoch, theirs.support);
+            self.features_reported(cx, from, epoch, theirs.features);
             self.addresses.learn(cx, from, &theirs.addresses);
         }
         if theirs.asks {
-            let answer = Hello { asks, answers: Some(theirs.boot), support: self.support(cx), ..ours };
+            let answer = Hello {
+                asks,
+                answers: Some(theirs.boot),
+                support: self.support(cx),
+                features: self.feature_support(),
+                ..ours
+            };
             cx.send_now(from, Payload::Hello(Box::new(answer)), Urgency::Normal);
         }
         // New storage adopts the first cluster that it meets. A delayed hello may come from a process that has long gone.

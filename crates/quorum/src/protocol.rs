@@ -7,4 +7,6 @@ pub use crate::io::{HintId, Input, Output, ScanId};
 pub use crate::message::{Answer, Ask, Body, CallId, Epoch, Message, Roster, Say};
 pub use crate::node::Node;
 pub use crate::operation::{Action, Change, Done, Failure, Operation, OperationId, Success};
+#[cfg(feature = "driver")]
+pub use crate::store::QUORUM_PROTOCOL;
 pub use crate::version::{Ordinal, Stamp};

@@ -10,8 +10,11 @@ pub(crate) use stored::{SUFFIX_BYTES, Stored};
 
 use bytes::{Bytes, BytesMut};
 use quorate_causality::DottedSet;
+use quorate_core::Time;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
+use crate::cleanup::Waste;
+use crate::crdt::State;
 use crate::error::Refusal;
 use crate::keyspace::Manner;
 use crate::operation::Seen;
@@ -25,6 +28,8 @@ pub(crate) enum Record {
     LastWriter(Latest),
     Register(Tagged),
     Consensus(Acceptor),
+    /// A set, map or counter. Its keyspace is in causal mode.
+    Crdt(Box<State>),
 }
 
 /// One of the concurrent values of a causal key.
@@ -47,6 +52,8 @@ pub(crate) struct Latest {
     pub(crate) stamp: Stamp,
     pub(crate) value: Option<Bytes>,
     pub(crate) dependencies: Dependencies,
+    /// When the value expires. A read after that drops the value and keeps the timestamp, which makes a tombstone.
+    pub(crate) expires: Option<Time>,
 }
 
 /// The value of a register with the greatest tag.
@@ -125,6 +132,7 @@ pub(crate) struct Traits {
     pub(crate) version: Option<u128>,
     /// For a tombstone, the deletion time in seconds since the Unix epoch, or zero.
     pub(crate) tombstone: Option<u32>,
+    pub(crate) waste: Option<Waste>,
 }
 
 impl Traits {
@@ -141,7 +149,7 @@ impl Traits {
             }
             _ => Some(digest(bytes)),
         };
-        Self { version, tombstone: record.tombstone().filter(|_| version.is_some()) }
+        Self { version, tombstone: record.tombstone().filter(|_| version.is_some()), waste: record.waste() }
     }
 }
 
@@ -154,6 +162,7 @@ impl Record {
                 stamp: Stamp::default(),
                 value: None,
                 dependencies: Dependencies::default(),
+                expires: None,
             }),
             Manner::Register => Self::Register(Tagged { tag: Ordinal::ZERO, value: None, deleted: 0 }),
             Manner::Consensus => Self::Consensus(Acceptor::default()),
@@ -162,7 +171,7 @@ impl Record {
 
     pub(crate) fn manner(&self) -> Manner {
         match self {
-            Self::Causal(_) => Manner::Causal,
+            Self::Causal(_) | Self::Crdt(_) => Manner::Causal,
             Self::LastWriter(_) => Manner::LastWriter,
             Self::Register(_) => Manner::Register,
             Self::Consensus(_) => Manner::Consensus,
@@ -193,6 +202,16 @@ impl Record {
                 Ok(is_later)
             }
             (Self::Consensus(this), Self::Consensus(other)) => Ok(this.take_over(other, takeover)),
+            (Self::Crdt(this), Self::Crdt(other)) => {
+                let before = this.clone();
+                this.merge(other)?;
+                Ok(*this != before)
+            }
+            // The empty record of causal mode also stands for a missing set, map or counter.
+            (this, Self::Crdt(_)) if *this == Self::empty(Manner::Causal) => {
+                *this = other.clone();
+                Ok(true)
+            }
             (this, _) => Err(Refusal::Manner(this.manner())),
         }
     }
@@ -213,7 +232,7 @@ impl Record {
             Self::Causal(set) => Seen::Dots(Box::new(set.context().clone())),
             Self::LastWriter(latest) if latest.stamp == Stamp::default() => Seen::Nothing,
             Self::LastWriter(latest) => Seen::Stamp(latest.stamp),
-            Self::Register(_) | Self::Consensus(_) => Seen::Nothing,
+            Self::Register(_) | Self::Consensus(_) | Self::Crdt(_) => Seen::Nothing,
         }
     }
 
@@ -236,6 +255,11 @@ impl Record {
             Self::LastWriter(latest) => latest.value.iter().cloned().collect(),
             Self::Register(tagged) => tagged.value.iter().cloned().collect(),
             Self::Consensus(acceptor) => acceptor.accepted.value.iter().cloned().collect(),
+            Self::Crdt(state) => {
+                let mut out = BytesMut::new();
+                state.encode(&mut out);
+                vec![out.freeze()]
+            }
         }
     }
 
@@ -245,7 +269,7 @@ impl Record {
         match self {
             Self::Causal(set) => set.values().for_each(|sibling| all.merge(&sibling.dependencies)),
             Self::LastWriter(latest) => all.merge(&latest.dependencies),
-            Self::Register(_) | Self::Consensus(_) => {}
+            Self::Register(_) | Self::Consensus(_) | Self::Crdt(_) => {}
         }
         all
     }
@@ -262,11 +286,22 @@ impl Record {
                 is_deleted.then_some(if is_known { latest } else { 0 })
             }
             Self::LastWriter(latest) => {
-                let seconds = latest.stamp.hybrid.time().as_nanos() / 1_000_000_000;
+                let seconds = latest.expires.unwrap_or(latest.stamp.hybrid.time()).as_nanos() / 1_000_000_000;
                 latest.value.is_none().then_some(seconds.min(u32::MAX.into()) as u32)
             }
             Self::Register(tagged) => tagged.value.is_none().then_some(tagged.deleted),
             Self::Consensus(acceptor) => acceptor.accepted.value.is_none().then_some(0),
+            Self::Crdt(state) => state.tombstone(),
+        }
+    }
+
+    /// What a cleanup could drop.
+    pub(crate) fn waste(&self) -> Option<Waste> {
+        match self {
+            Self::LastWriter(Latest { value: Some(_), expires, .. }) => expires.map(Waste::Value),
+            Self::Crdt(state) if state.is_compacting() => Some(Waste::Generation),
+            Self::Crdt(state) if state.tombstone().is_none() => Some(Waste::Metadata(state.metadata_len())),
+            _ => None,
         }
     }
 
@@ -278,11 +313,14 @@ impl Record {
 }
 
 impl Latest {
-    /// The later timestamp wins. Only a broken clock causes a tie, which the values break so that all replicas agree.
+    /// The later timestamp wins, and an expired value wins over its original. Only a broken clock causes another tie, which the values break so that all replicas agree.
     fn outranks(&self, other: &Self) -> bool {
         let hash = |latest: &Self| latest.value.as_deref().map_or(0, xxh3_64);
         let by_value = || (hash(self), &self.value).cmp(&(hash(other), &other.value));
-        self.stamp.cmp(&other.stamp).then_with(by_value).is_gt()
+        let rank = |latest: &Self| {
+            (latest.stamp, latest.expires, latest.expires.is_some() && latest.value.is_none())
+        };
+        rank(self).cmp(&rank(other)).then_with(by_value).is_gt()
     }
 }
 

@@ -4,6 +4,7 @@ mod apply;
 mod arrivals;
 mod counters;
 mod held;
+mod ticket;
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
@@ -17,6 +18,7 @@ use quorate_storage::{Key, Write};
 use self::arrivals::Arrivals;
 pub(super) use self::counters::Counters;
 use self::held::{Change, Held};
+pub(crate) use self::ticket::Ticket;
 use super::context::metadata::Leftovers;
 use super::context::{Asker, Ctx, Deferred};
 use super::message::Request;
@@ -55,6 +57,8 @@ pub(super) trait Observer {
 struct Minted {
     known: BTreeMap<CallId, Option<Refusal>>,
     order: VecDeque<CallId>,
+    /// The number of requests that were ever noted.
+    count: u64,
 }
 
 impl Minted {
@@ -65,12 +69,20 @@ impl Minted {
         }
         self.known.insert(call, None);
         self.order.push_back(call);
+        self.count += 1;
         if self.order.len() > MINTED_MAX {
             if let Some(oldest) = self.order.pop_front() {
                 self.known.remove(&oldest);
             }
         }
         None
+    }
+
+    /// Whether [`note`](Self::note) can tell if a request with this ticket is new.
+    fn can_judge(&self, cx: &Ctx, call: &CallId, ticket: Ticket) -> bool {
+        let is_recent =
+            self.count.checked_sub(ticket.position).is_some_and(|since| since < MINTED_MAX as u64);
+        self.known.contains_key(call) || (ticket.boot == cx.boot && is_recent)
     }
 
     fn refusal(&self, call: &CallId) -> Option<Refusal> {
@@ -150,6 +162,15 @@ impl Replica {
         ask: Ask,
     ) {
         let Request { from, call, .. } = request;
+        let has_data_type = cx.data_type_of(request.key.keyspace).is_some();
+        if let (Ask::Mint { value, .. }, true) = (&ask, has_data_type) {
+            let Some((ticket, _)) = Ticket::split(value.as_ref()) else {
+                return cx.reply(from, call, Answer::Refused(Refusal::Keyspace));
+            };
+            if !self.minted.can_judge(cx, &call, ticket) {
+                return cx.reply(from, call, Answer::Refused(Refusal::Changed));
+            }
+        }
         let is_mint = matches!(ask, Ask::Mint { .. });
         // A repeated request for a dot gets the same answer, because a second dot would be a second write.
         let known = if is_mint { self.minted.note(call) } else { None };
@@ -161,6 +182,11 @@ impl Replica {
                 _ => {}
             }
             return cx.reply(from, call, Answer::Refused(refusal));
+        }
+        if has_data_type && ask == Ask::Tag {
+            self.waiting += 1;
+            let ticket = Ticket { boot: cx.boot, position: self.minted.count };
+            return self.answer(cx, 0, from, call, ticket.to_answer());
         }
         // The record shows the first request's value, or what has replaced it.
         let ask = if known.is_some() { Ask::Read } else { ask };

@@ -44,6 +44,10 @@ impl Schedule {
         self.keys.contains_key(key)
     }
 
+    pub(super) fn time_of(&self, key: &Key) -> Option<Time> {
+        self.keys.get(key).copied()
+    }
+
     pub(super) fn keys(&self) -> impl Iterator<Item = &Key> {
         self.keys.keys()
     }

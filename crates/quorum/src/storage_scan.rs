@@ -17,6 +17,7 @@ use quorate_storage::{Key, KeyspaceId, Scanned};
 use self::handover::{Handover, is_recent};
 pub(super) use self::offers::Offers;
 use super::anti_entropy::AntiEntropy;
+use super::cleanup::Cleanup;
 use super::context::Ctx;
 use super::context::metadata::Leftovers;
 use super::message::Reply;
@@ -47,6 +48,7 @@ pub(super) struct Maintenance {
     pub(super) anti_entropy: AntiEntropy,
     pub(super) tombstones: TombstonePurge,
     pub(super) repair: RecordRepair,
+    pub(super) cleanup: Cleanup,
 }
 
 /// What a step of the scan means for state transfer.
@@ -75,12 +77,16 @@ impl Maintenance {
             anti_entropy: AntiEntropy::new(cx.store),
             tombstones: TombstonePurge::new(cx),
             repair: RecordRepair::default(),
+            cleanup: Cleanup::default(),
         }
     }
 
     /// `age` is how long a tombstone is known to have existed.
     fn index(&mut self, cx: &Ctx, key: &Key, before: Traits, after: Traits, age: Duration) {
         self.anti_entropy.changed(cx, key, before.version, after.version);
+        if before.waste.is_some() || after.waste.is_some() {
+            self.cleanup.changed(cx, key, after.waste);
+        }
         if after.tombstone.is_some() {
             self.tombstones.add(cx, key, age);
         } else if before.tombstone.is_some() {
@@ -125,6 +131,7 @@ impl StorageScan {
             maintenance.anti_entropy.enable();
         }
         maintenance.tombstones = TombstonePurge::new(cx);
+        maintenance.cleanup = Cleanup::default();
     }
 
     /// Indexes a written record, unless the scan has yet to reach it.

@@ -1,9 +1,14 @@
 //! The async API: a running node and its keyspace handles.
 
+#[macro_use]
+mod options;
+
 // Rustdoc lists the methods of `Store` in the order of these modules. The blank lines keep rustfmt from sorting them.
 mod start;
 
 mod open;
+
+pub(crate) mod crdt;
 
 mod keyspaces;
 mod lifecycle;
@@ -19,14 +24,15 @@ mod detector;
 mod disk;
 #[cfg(feature = "procedures")]
 mod formation;
-mod handle;
+pub(crate) mod handle;
 mod host;
 #[cfg(feature = "metrics")]
 mod metrics;
 mod outage;
 #[cfg(feature = "scan")]
-mod scan;
+pub(crate) mod scan;
 mod seeds;
+mod server;
 mod session;
 #[cfg(feature = "typed")]
 mod typed;
@@ -49,12 +55,11 @@ use self::host::{Request, StoreHost};
 #[cfg(feature = "consensus")]
 pub use self::keyspaces::consensus::{Changed, Consensus};
 pub use self::keyspaces::{Causal, LastWriter, Register, Siblings};
-#[cfg(feature = "scan")]
-pub use self::scan::Page;
 pub use self::session::Session;
 pub use self::start::{Builder, QUORUM_PROTOCOL};
 #[cfg(feature = "typed")]
 pub use self::typed::{Merge, Typed};
+use crate::client::ClientError;
 use crate::io::Event;
 use crate::keyspace::{Keyspace, Manner};
 use crate::node::Status;
@@ -127,17 +132,6 @@ impl Store {
             _ => Unhealthy::new(reason),
         }
     }
-
-    /// Returns a handle if the keyspace is configured with this consistency mode.
-    fn handle(&self, keyspace: KeyspaceId, wanted: Manner) -> Result<handle::Handle, KeyspaceError> {
-        match self.0.keyspaces.get(&keyspace) {
-            None => Err(KeyspaceError::Unknown(keyspace)),
-            Some(Keyspace { manner, .. }) if *manner != wanted => {
-                Err(KeyspaceError::Manner { keyspace, wanted, manner: *manner })
-            }
-            Some(_) => Ok(handle::Handle::new(self.clone(), keyspace)),
-        }
-    }
 }
 
 /// The node is healthy once it has [caught up](Store::filled), while it is in the view and not rejected by all other
@@ -205,6 +199,9 @@ pub enum StoreError {
     /// A typed value cannot be encoded, or a stored value is not of the handle's type. Nothing was changed.
     #[error("the value does not match the handle's type, and nothing was changed: {0}")]
     Codec(String),
+    /// A [`Client`](crate::client::Client) has not reached a node, or the node has rejected it.
+    #[error(transparent)]
+    Client(#[from] ClientError),
 }
 
 impl StoreError {
@@ -212,6 +209,7 @@ impl StoreError {
     pub const fn outcome(&self) -> Outcome {
         match self {
             Self::Failed(error) => error.outcome(),
+            Self::Client(error) => error.outcome(),
             Self::NotRunning | Self::Codec(_) => Outcome::NotDone,
             Self::Stopped => Outcome::Unknown,
         }
@@ -232,8 +230,8 @@ pub enum KeyspaceError {
     /// The keyspace is not configured.
     #[error("{0} is not configured; add it with `Config::keyspace` on all nodes")]
     Unknown(KeyspaceId),
-    /// The keyspace has a different consistency mode.
-    #[error("{keyspace} is in {manner} mode, not {wanted} mode; use the {manner} handle")]
+    /// The keyspace has a different consistency mode or data type. Sets, maps and counters count as causal.
+    #[error("{keyspace} {}", describe_mismatch(*wanted, *manner))]
     Manner {
         /// The keyspace.
         keyspace: KeyspaceId,
@@ -242,6 +240,13 @@ pub enum KeyspaceError {
         /// The configured mode.
         manner: Manner,
     },
+}
+
+fn describe_mismatch(wanted: Manner, manner: Manner) -> String {
+    if wanted == manner {
+        return "has another data type; use the handle for its entry in `Config::keyspaces`".into();
+    }
+    format!("is in {manner} mode, not {wanted} mode; use the {manner} handle")
 }
 
 impl KeyspaceError {

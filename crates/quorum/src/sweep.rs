@@ -1,4 +1,4 @@
-//! Reads the storage page by page, for the tombstones and corrupt records that the queues in memory had no room for.
+//! Reads the storage page by page, for the tombstones, cleanups and corrupt records that the queues in memory had no room for.
 //!
 //! It waits until the work of each page has started, so memory stays bounded. Unlike the storage scan, it leaves the
 //! anti-entropy summaries and membership changes alone.
@@ -9,9 +9,7 @@ use quorate_storage::{Key, Scanned};
 
 use super::context::Ctx;
 use super::record::{Record, Stored, Traits};
-use super::record_repair::RecordRepair;
-use super::storage_scan::next_page;
-use super::tombstone_purge::TombstonePurge;
+use super::storage_scan::{Maintenance, next_page};
 use crate::ScanId;
 
 #[derive(Clone, Debug, Default)]
@@ -25,17 +23,20 @@ pub(super) struct Sweep {
 }
 
 impl Sweep {
-    pub(super) fn deadline(
-        &self,
-        cx: &Ctx,
-        tombstones: &TombstonePurge,
-        repair: &RecordRepair,
-    ) -> Option<Time> {
+    pub(super) fn deadline(&self, cx: &Ctx, maintenance: &Maintenance) -> Option<Time> {
+        let Maintenance { tombstones, repair, cleanup, .. } = maintenance;
         if self.is_active() {
-            let may_read = self.reading.is_none() && !tombstones.is_busy() && !repair.is_busy(cx);
+            let may_read =
+                self.reading.is_none() && !tombstones.is_busy() && !repair.is_busy(cx) && !cleanup.is_busy();
             return may_read.then_some(self.resume_at);
         }
-        tombstones.schedule.sweep_at.into_iter().chain(repair.schedule.sweep_at).min()
+        tombstones
+            .schedule
+            .sweep_at
+            .into_iter()
+            .chain(repair.schedule.sweep_at)
+            .chain(cleanup.sweep_at(cx))
+            .min()
     }
 
     pub(super) fn is_active(&self) -> bool {
@@ -46,24 +47,21 @@ impl Sweep {
         self.reading == Some(scan)
     }
 
-    pub(super) fn wake(&mut self, cx: &mut Ctx, tombstones: &mut TombstonePurge, repair: &mut RecordRepair) {
-        if self.deadline(cx, tombstones, repair).is_none_or(|deadline| deadline > cx.now) {
+    pub(super) fn wake(&mut self, cx: &mut Ctx, maintenance: &mut Maintenance) {
+        if self.deadline(cx, maintenance).is_none_or(|deadline| deadline > cx.now) {
             return;
         }
         if !self.is_active() {
-            (tombstones.schedule.sweep_at, repair.schedule.sweep_at) = (None, None);
+            maintenance.tombstones.schedule.sweep_at = None;
+            maintenance.repair.schedule.sweep_at = None;
+            maintenance.cleanup.sweep_started();
             self.from = cx.config.keyspaces.keys().next().map(|keyspace| Key::new(*keyspace, Bytes::new()));
         }
         self.reading = self.from.clone().map(|from| cx.outbox.scan(from, cx.page_bytes()).0);
     }
 
-    pub(super) fn scanned(
-        &mut self,
-        cx: &mut Ctx,
-        tombstones: &mut TombstonePurge,
-        repair: &mut RecordRepair,
-        page: Scanned,
-    ) {
+    pub(super) fn scanned(&mut self, cx: &mut Ctx, maintenance: &mut Maintenance, page: Scanned) {
+        let Maintenance { tombstones, repair, cleanup, .. } = maintenance;
         let Some(from) = self.from.take() else { return };
         (self.from, self.resume_at) = next_page(cx, from.keyspace, &page);
         (self.reading, self.pages) = (None, self.pages + 1);
@@ -73,6 +71,9 @@ impl Sweep {
             match Record::decode(&bytes).ok().filter(|_| !cx.is_void(&bytes)) {
                 None => repair.swept(cx, &key),
                 Some(record) => {
+                    if let Some(waste) = record.waste() {
+                        cleanup.swept(cx, &key, waste);
+                    }
                     if let Some(deleted) = Traits::of(Some(&record), Some(&bytes)).tombstone {
                         tombstones.swept(cx, &key, deleted, written);
                     }

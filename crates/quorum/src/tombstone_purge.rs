@@ -85,7 +85,7 @@ impl TombstonePurge {
     }
 }
 
-fn is_first_replica(cx: &Ctx, key: &Key) -> bool {
+pub(super) fn is_first_replica(cx: &Ctx, key: &Key) -> bool {
     cx.owners(key).current.first().is_some_and(|first| first.node == cx.config.node)
 }
 

@@ -23,6 +23,8 @@ pub use quorate_storage::error::WireError;
 use quorate_storage::internal::wire::{NONE, Reader, ReaderExt};
 use quorate_storage::{Key, KeyspaceId};
 
+#[cfg(feature = "driver")]
+pub(crate) use self::answer::{decode_refusal, put_refusal};
 pub(crate) use self::body::{put_roster, put_view, read_roster, read_view};
 use self::writer::Writer;
 use crate::message::{Epoch, Message};

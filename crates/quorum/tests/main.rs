@@ -4,6 +4,8 @@ mod cluster;
 
 mod converge;
 #[cfg(feature = "driver")]
+mod data;
+#[cfg(feature = "driver")]
 mod driver;
 #[cfg(feature = "driver")]
 mod faults;

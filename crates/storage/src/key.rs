@@ -16,9 +16,39 @@ impl KeyspaceId {
         Self(id)
     }
 
+    /// Derives an ID from a name, in which case matters. `"carts".into()` does the same.
+    ///
+    /// The ID is a 31-bit hash between 2<sup>31</sup> and `0xfeff_ffff`, so it differs from all smaller numbers. Two names
+    /// with one hash would be one keyspace; among 100 names, that has a chance of one in 400,000.
+    ///
+    /// ```
+    /// use quorate_storage::KeyspaceId;
+    ///
+    /// const CARTS: KeyspaceId = KeyspaceId::from_name("carts");
+    /// assert_eq!(CARTS, "carts".into());
+    /// ```
+    pub const fn from_name(name: &str) -> Self {
+        // 64-bit FNV-1a. The result is stored, so it must never change.
+        let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
+        let mut at = 0;
+        while at < name.len() {
+            hash = (hash ^ name.as_bytes()[at] as u64).wrapping_mul(0x100_0000_01b3);
+            at += 1;
+        }
+        // The highest IDs are for internal keyspaces.
+        Self(0x8000_0000 + (hash % 0x7f00_0000) as u32)
+    }
+
     /// Returns the number.
     pub const fn get(self) -> u32 {
         self.0
+    }
+}
+
+/// As [`KeyspaceId::from_name`].
+impl From<&str> for KeyspaceId {
+    fn from(name: &str) -> Self {
+        Self::from_name(name)
     }
 }
 

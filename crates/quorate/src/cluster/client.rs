@@ -86,6 +86,23 @@ impl Client {
         raft::Client::with_config(servers, config).map_err(failed)
     }
 
+    /// The cluster's leaderless store. Its keyspace handles have the same methods as those on a node.
+    ///
+    /// ```
+    /// # async fn example(client: quorate::cluster::Client) -> Result<(), Box<dyn std::error::Error>> {
+    /// client.quorum()?.set("carts").add("alice", "book").await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Config`] for a seed that the transport cannot dial.
+    #[cfg(feature = "replication")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "replication")))]
+    pub fn quorum(&self) -> Result<quorate_replication::quorum::client::Client, Error> {
+        Ok(quorate_replication::quorum::client::Client::connect(Arc::clone(&self.transport), &self.seed)?)
+    }
+
     /// The cluster's sharded service.
     ///
     /// # Errors

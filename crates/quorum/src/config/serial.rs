@@ -10,6 +10,8 @@ use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{AntiEntropy, AskFirst, Config, HandOff, HintLimits, Repair, Start};
+use crate::crdt::DataType;
+use crate::keyspace::Kind;
 use crate::{Keyspace, Manner, View};
 
 macro_rules! optional_fields {
@@ -82,21 +84,51 @@ mod nullable {
     }
 }
 
-/// Writes the consistency mode. It fails for a keyspace with a merge function, which would be lost.
+/// The serde form of a [`Keyspace`]. It starts with the variants of [`Manner`], which was that form.
+#[derive(Deserialize, Serialize)]
+#[serde(rename = "Manner", rename_all = "snake_case")]
+enum KeyspaceName {
+    Causal,
+    LastWriter,
+    Register,
+    Consensus,
+    Set,
+    Map,
+    Counter,
+}
+
+/// Writes the consistency mode or data type. It fails for a keyspace with a merge function, which would be lost.
 impl Serialize for Keyspace {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match self.merge {
-            None => self.manner.serialize(serializer),
-            Some(_) => Err(S::Error::custom(
-                "a merge function cannot be serialized; add that keyspace after loading",
-            )),
-        }
+        let name = match self.kind() {
+            Kind::Plain(_) if self.merge.is_some() => {
+                return Err(S::Error::custom(
+                    "a merge function cannot be serialized; add that keyspace after loading",
+                ));
+            }
+            Kind::Plain(Manner::Causal) => KeyspaceName::Causal,
+            Kind::Plain(Manner::LastWriter) => KeyspaceName::LastWriter,
+            Kind::Plain(Manner::Register) => KeyspaceName::Register,
+            Kind::Plain(Manner::Consensus) => KeyspaceName::Consensus,
+            Kind::Crdt(DataType::Set) => KeyspaceName::Set,
+            Kind::Crdt(DataType::Map) => KeyspaceName::Map,
+            Kind::Crdt(DataType::Counter) => KeyspaceName::Counter,
+        };
+        name.serialize(serializer)
     }
 }
 
-/// Reads a consistency mode, such as `"last_writer"`.
+/// Reads a consistency mode or data type, such as `"last_writer"` or `"set"`.
 impl<'de> Deserialize<'de> for Keyspace {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Manner::deserialize(deserializer).map(|manner| Self { manner, merge: None })
+        Ok(match KeyspaceName::deserialize(deserializer)? {
+            KeyspaceName::Causal => Self::CAUSAL,
+            KeyspaceName::LastWriter => Self::LAST_WRITER,
+            KeyspaceName::Register => Self::REGISTER,
+            KeyspaceName::Consensus => Self { manner: Manner::Consensus, merge: None },
+            KeyspaceName::Set => Self::SET,
+            KeyspaceName::Map => Self::MAP,
+            KeyspaceName::Counter => Self::COUNTER,
+        })
     }
 }

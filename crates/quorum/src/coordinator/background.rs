@@ -1,4 +1,4 @@
-//! Background operations: tombstone purges and record repairs.
+//! Background operations: tombstone purges, cleanups and record repairs.
 
 use std::time::Duration;
 
@@ -19,6 +19,8 @@ pub(crate) enum Background {
     Settle,
     /// Fetches a damaged record from the other replicas. For a consensus register, that is phase 1 of Paxos.
     Rebuild,
+    /// Drops an expired value, or takes the next step of a compaction.
+    Cleanup,
 }
 
 impl Coordinator {
@@ -37,6 +39,9 @@ impl Coordinator {
             // All other current replicas, because a quorum may have been this node and any one of them.
             owners.next = None;
             Level::AtLeast(owners.current.iter().filter(|it| it.node != cx.config.node).count().max(1) as u8)
+        } else if task == Background::Cleanup && manner == Manner::LastWriter {
+            // Anti-entropy takes the tombstone to a replica that is down.
+            Level::QUORUM
         } else {
             // After a replica was forsaken, it alone may hold the newest value. A quorum would overwrite that.
             Level::ALL

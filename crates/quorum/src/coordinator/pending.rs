@@ -13,6 +13,7 @@ use quorate_storage::io::Urgency;
 use super::Background;
 use super::overtaken::Overtaken;
 use super::round::{Entry, Round, State};
+use super::update::Updating;
 use crate::context::Ctx;
 use crate::message::Reply;
 use crate::operation::Seen;
@@ -52,6 +53,8 @@ pub(super) struct Pending {
     pub(super) maybe_written: bool,
     /// For a last-writer-wins write, the replicas that had a later value.
     pub(super) overtaken: Overtaken,
+    /// For an update of a set, map or counter, the replicas that can apply it.
+    pub(super) updating: Updating,
     /// How often it was preempted by a higher ballot.
     pub(super) outbid: u32,
     /// Its entry in the timer queue.
@@ -88,9 +91,9 @@ pub(super) enum Phase {
     Repair { record: Box<Record>, digest: u128 },
     /// Waits for another read's repair of the same record.
     Joined { record: Box<Record> },
-    /// Reads a register's tags.
+    /// Reads a register's tags, or asks for the tickets of an update.
     Tag,
-    /// Asks a replica to assign a dot.
+    /// Asks a replica to assign a dot, or to apply an update.
     Mint,
     /// Writes a record.
     Write { record: Bytes, context: Context },

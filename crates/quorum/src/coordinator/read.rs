@@ -6,6 +6,7 @@ use quorate_storage::Key;
 
 use super::pending::{Pending, Phase, ReadResult};
 use super::round::State;
+use super::shrink::{is_hidden, shrink};
 use super::{Coordinator, First, MALFORMED, UNEXPECTED};
 use crate::context::Ctx;
 use crate::keyspace::merge_all;
@@ -38,10 +39,14 @@ impl Found {
             found.digest = 0;
         }
         if found.digest == 0 {
-            found.bytes = found.record.encode();
-            found.digest = crate::record::digest(Some(&found.bytes));
+            found.encode();
         }
         found
+    }
+
+    fn encode(&mut self) {
+        self.bytes = self.record.encode();
+        self.digest = digest(Some(&self.bytes));
     }
 
     /// Whether a sibling depends on a missing version of its own key, which was past the grace period at the write.
@@ -121,7 +126,10 @@ impl Coordinator {
                 self.look_further(cx, pending)
             };
         }
-        let found = Found::of(replies, pending.manner);
+        let mut found = Found::of(replies, pending.manner);
+        if shrink(cx, &pending, &mut found.record) {
+            found.encode();
+        }
         // A record of which only the digest is known may hold the required version.
         let has_told =
             |node: NodeId| replies.iter().any(|(known, _)| *known == node) && !missing.contains(&node);
@@ -211,7 +219,7 @@ impl Coordinator {
             causes.forget(&pending.key);
             token.dependencies.merge(&causes);
         }
-        let mut values = merged.values();
+        let mut values = if is_hidden(cx, merged) { Vec::new() } else { merged.values() };
         let merge = cx.config.keyspaces.get(&pending.key.keyspace).and_then(|keyspace| keyspace.merge);
         if let (Some(merge), [first, others @ ..]) = (merge, &values[..]) {
             match merge_all(merge, first, others) {
@@ -224,7 +232,7 @@ impl Coordinator {
             self.follow_spread(&pending, &seen, Some(digest(Some(&merged.encode()))));
         }
         pending.remember(cx, &seen, settled, merged.tombstone());
-        let context = Context { seen, writes: merged.writes() };
+        let context = Context { seen, writes: merged.writes(), ttl: None };
         self.finish(cx, pending, Ok(Done::Read { values, context }));
     }
 }

@@ -9,6 +9,7 @@ use super::pending::{Origin, Pending, Phase};
 use super::read::{Found, durability};
 use super::{Background, Coordinator, Effect, First};
 use crate::context::Ctx;
+use crate::record::{Latest, Record};
 use crate::session::Settled;
 use crate::{Ask, Body, Event, Level, Manner, Repair};
 
@@ -33,6 +34,7 @@ impl Coordinator {
                 let record = (newest != 0).then(|| bytes.clone());
                 self.effects.push_back(Effect::Rebuild { key: pending.key.clone(), record });
             }
+            Origin::Background(Background::Cleanup) => {}
             Origin::Background(_) if merged.tombstone().is_some() => {
                 purge_if_confirmed(cx, &pending, &behind, newest);
             }
@@ -47,8 +49,16 @@ impl Coordinator {
         };
         // A session with a full token repairs what it reads, so that it need not track it.
         let unsettled = settled < Settled::Quorum && pending.token_is_full();
-        let mode =
-            if pending.manner == Manner::Register || unsettled { Repair::Blocking } else { cx.config.repair };
+        // A later read must not miss what this one returns: an expiry, or the entries that a removal will name.
+        let is_monotonic = matches!(
+            merged,
+            Record::Crdt(_) | Record::LastWriter(Latest { value: None, expires: Some(_), .. })
+        );
+        let mode = if pending.manner == Manner::Register || unsettled || is_monotonic {
+            Repair::Blocking
+        } else {
+            cx.config.repair
+        };
         if behind.is_empty() || newest == 0 || mode == Repair::Off {
             return self.read_done(cx, pending, &merged, settled);
         }

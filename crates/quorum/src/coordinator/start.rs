@@ -1,6 +1,8 @@
 //! Validates an operation and starts or restarts its first phase.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::Time;
@@ -11,6 +13,8 @@ use super::overtaken::Overtaken;
 use super::pending::{Origin, Pending, Phase};
 use super::round::Round;
 use crate::context::Ctx;
+use crate::crdt::Update;
+use crate::keyspace::Kind;
 use crate::peers::Peers;
 use crate::session::Floor;
 use crate::tally::{Short, Tally};
@@ -57,6 +61,11 @@ impl Coordinator {
         let manner = keyspace.manner;
         if !suits(&action, manner) {
             return invalid("action", "not supported by the keyspace's consistency mode");
+        }
+        if let Some(feature) = new_feature(&action, keyspace.kind(), session.is_some())? {
+            if let Some(peer) = peers.member_without_features(cx) {
+                return Err(Error::Unsupported { peer, feature });
+            }
         }
         let value_bytes = value(&action).map_or(0, Bytes::len);
         if value_bytes > cx.config.value_bytes_max {
@@ -107,6 +116,7 @@ impl Coordinator {
             (Action::Read { .. } | Action::ReadRegister | Action::Change(Change::Read), _) => {
                 self.start_read(cx, pending)
             }
+            _ if pending.is_update(cx) => self.start_tag(cx, pending),
             // This node may have been removed, and its readers would not see what the write depends on.
             (Action::Put { .. } | Action::PutSloppy { .. }, _)
                 if !pending.maybe_written
@@ -196,6 +206,7 @@ impl Pending {
             proposed: None,
             maybe_written: false,
             overtaken: Overtaken::default(),
+            updating: Default::default(),
             outbid: 0,
             timer: None,
         })
@@ -248,6 +259,32 @@ fn at_least(level: Level, floor: Floor, majority: u8) -> Level {
     }
 }
 
+/// Validates the use of a data type or a time to live. Names the feature if the action writes a record that needs it.
+fn new_feature(action: &Action, kind: Kind, has_session: bool) -> Result<Option<&'static str>, Error> {
+    let invalid = |field, reason| Err(Error::Invalid { field, reason });
+    let ttl = match action {
+        Action::Put { context, .. } | Action::PutSloppy { context, .. } => context.ttl,
+        _ => None,
+    };
+    if let Some(ttl) = ttl {
+        if kind != Kind::Plain(Manner::LastWriter) {
+            return invalid("ttl", "only a last-writer-wins value can expire");
+        }
+        if !TTL_RANGE.contains(&ttl) {
+            return invalid("ttl", "must be between a millisecond and 100 years");
+        }
+        return Ok(Some("a time to live"));
+    }
+    let Kind::Crdt(data_type) = kind else { return Ok(None) };
+    let is_update = |value: &Bytes| Update::decode(value.clone()).is_ok_and(|it| it.data_type == data_type);
+    match action {
+        _ if has_session => invalid("session", "sets, maps and counters have no sessions"),
+        Action::Read { .. } => Ok(None),
+        Action::Put { value: Some(value), .. } if is_update(value) => Ok(Some("sets, maps and counters")),
+        _ => invalid("action", "not an `Update` of the keyspace's data type"),
+    }
+}
+
 fn suits(action: &Action, manner: Manner) -> bool {
     match action {
         Action::Read { .. } | Action::Put { .. } | Action::PutSloppy { .. } => {
@@ -267,3 +304,6 @@ fn value(action: &Action) -> Option<&Bytes> {
         Action::Read { .. } | Action::ReadRegister | Action::Change(Change::Read) => None,
     }
 }
+
+const TTL_RANGE: RangeInclusive<Duration> =
+    Duration::from_millis(1)..=Duration::from_secs(100 * 366 * 86_400);

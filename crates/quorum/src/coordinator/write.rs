@@ -52,8 +52,10 @@ impl Coordinator {
         };
         let stamp = Stamp { hybrid, store: cx.store };
         let dependencies = dependencies.without_latest();
-        let record = Record::LastWriter(Latest { stamp, value: value.clone(), dependencies }).encode();
-        let context = Context { seen: Seen::Stamp(stamp), writes: Vec::new() };
+        let expires = context.ttl.map(|ttl| hybrid.time() + ttl);
+        let record =
+            Record::LastWriter(Latest { stamp, value: value.clone(), dependencies, expires }).encode();
+        let context = Context { seen: Seen::Stamp(stamp), ..Context::default() };
         pending.overtaken.sent.get_or_insert(cx.now);
         self.write(cx, pending, record, context, None);
     }
@@ -114,6 +116,9 @@ impl Coordinator {
 
     /// Asks the next replica for a dot after a refusal.
     pub(super) fn mint_elsewhere(&mut self, cx: &mut Ctx, mut pending: Box<Pending>, refusal: Refusal) {
+        if pending.is_update(cx) {
+            return self.update_refused(cx, pending, refusal);
+        }
         let entries = &pending.round.entries;
         let next = entries.iter().position(|entry| entry.state == State::Unsent);
         let is_awaited = entries.iter().any(|entry| entry.state == State::Sent);
@@ -141,6 +146,9 @@ impl Coordinator {
         let Answer::Record(Some(bytes)) = answer else {
             return self.drop_reply(cx, pending, reply, UNEXPECTED);
         };
+        if pending.is_update(cx) {
+            return self.on_updated(cx, pending, reply, bytes);
+        }
         let Ok(Record::Causal(mut set)) = Record::decode(&bytes) else {
             return self.drop_reply(cx, pending, reply, MALFORMED);
         };
@@ -222,6 +230,9 @@ impl Coordinator {
 
     /// Finishes a write that has met its level.
     pub(super) fn written(&mut self, cx: &mut Ctx, mut pending: Box<Pending>) {
+        if let Err(error) = pending.check_applier(cx) {
+            return self.finish(cx, pending, Err(error));
+        }
         let owners = pending.owners.sets().flatten().map(|member| member.node);
         let mut lacking: Vec<NodeId> = owners.filter(|node| !pending.round.tally.has(*node)).collect();
         lacking.sort_unstable();
@@ -252,8 +263,9 @@ impl Coordinator {
         self.finish(cx, pending, Ok(done));
     }
 
-    /// Starts a register write by reading the highest tag.
+    /// Starts a register write by reading the highest tag, or an update by asking for tickets.
     pub(super) fn start_tag(&mut self, cx: &mut Ctx, mut pending: Box<Pending>) {
+        pending.updating = Default::default();
         let asks = pending.ask_all(cx, Ask::Tag);
         pending.phase = Phase::Tag;
         self.begin(cx, &mut pending, asks, First::Everyone);
@@ -261,6 +273,9 @@ impl Coordinator {
     }
 
     pub(super) fn on_tag(&mut self, cx: &mut Ctx, mut pending: Box<Pending>, reply: Reply, answer: Answer) {
+        if pending.is_update(cx) {
+            return self.on_ticket(cx, pending, reply, answer);
+        }
         let Answer::Tag(tag) = answer else {
             return self.drop_reply(cx, pending, reply, UNEXPECTED);
         };
@@ -335,5 +350,5 @@ fn after_write(set: &DottedSet<Sibling>, before: &Context, own: Option<(StoreId,
     }
     let known: Vec<&Sibling> =
         set.iter().filter(|(dot, _)| seen.contains(*dot)).map(|(_, sibling)| sibling).collect();
-    Context { writes: writes(&known), seen: Seen::Dots(Box::new(seen)) }
+    Context { writes: writes(&known), seen: Seen::Dots(Box::new(seen)), ttl: None }
 }

@@ -15,6 +15,7 @@ use quorate_storage::io::Urgency;
 use quorate_storage::{Key, KeyspaceId};
 
 use super::{Envelope, Hello, List, Listed, Payload, Ping, Provenance, Version};
+use crate::keyspace::Kind;
 use crate::layout::Entry;
 use crate::membership::message::Control;
 use crate::peers::{Addresses, Mark, Support};
@@ -123,7 +124,10 @@ fn put_hello(hello: &Hello, out: &mut BytesMut) {
     put_optional(out, hello.secret, |secret, out| out.put_u16_le(secret));
     out.put_u64_le(hello.grace);
     put_list(out, &hello.stores, |store, out| out.put_u64_le(*store));
-    put_list(out, &hello.keyspaces, Entry::encode);
+    // Release 0.1.3 cannot decode a keyspace with a data type, so those come last, where it does not read.
+    let (plain, with_data_type): (Vec<&Entry>, Vec<&Entry>) =
+        hello.keyspaces.iter().partition(|entry| matches!(entry.kind, Kind::Plain(_)));
+    put_list(out, plain, Entry::encode);
     out.put_u8(hello.support as u8);
     if let Some(provenance) = hello.version.provenance() {
         out.put_slice(&[provenance.has_plan.into(), provenance.is_configured.into()]);
@@ -131,6 +135,10 @@ fn put_hello(hello: &Hello, out: &mut BytesMut) {
     }
     if let Version::V4(_) = hello.version {
         out.put_u8(4);
+        if hello.features != Support::Lacking {
+            out.put_u8(hello.features as u8);
+            put_list(out, with_data_type, Entry::encode);
+        }
     }
 }
 
@@ -151,6 +159,7 @@ fn read_hello(reader: &mut Reader) -> Result<Hello, WireError> {
         stores: reader.list(Reader::u64)?,
         keyspaces: reader.list(Entry::decode)?,
         support: if reader.is_empty() { Support::Lacking } else { Support::from_u8(reader.u8()?) },
+        features: Support::Lacking,
         version: match reader.is_empty() {
             true => Version::V2,
             false => Version::V3(Provenance {
@@ -162,6 +171,17 @@ fn read_hello(reader: &mut Reader) -> Result<Hello, WireError> {
     };
     if let Some(provenance) = hello.version.provenance().filter(|_| !reader.is_empty()) {
         hello.version = Version::V4(provenance);
+        reader.u8()?;
+    }
+    if hello.keyspaces.iter().any(|entry| matches!(entry.kind, Kind::Crdt(_))) {
+        return Err(WireError::Field("manner"));
+    }
+    if !reader.is_empty() {
+        hello.features = Support::from_u8(reader.u8()?);
+    }
+    if hello.features != Support::Lacking {
+        hello.keyspaces.extend(reader.list::<_, Vec<Entry>>(Entry::decode)?);
+        hello.keyspaces.sort_by_key(|entry| (entry.keyspace, entry.kind.to_u8()));
     }
     Ok(hello)
 }

@@ -302,7 +302,7 @@ impl Node {
             let step = self.storage_scan.scanned(cx, replica, maintenance, page);
             self.after_scan(step);
         } else if self.sweep.is_reading(id) {
-            self.sweep.scanned(cx, &mut maintenance.tombstones, &mut maintenance.repair, page);
+            self.sweep.scanned(cx, maintenance, page);
         } else if self.scans.is_serving(id) {
             self.scans.scanned(cx, id, page);
         } else {

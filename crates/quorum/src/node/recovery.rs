@@ -23,9 +23,9 @@ use crate::context::losses::Losses;
 use crate::context::metadata::{Leftovers, Standing, Views};
 use crate::context::{Ctx, Outbox};
 use crate::io::{
-    STATE_ADDRESSES, STATE_CLOCK, STATE_DOTS, STATE_ENCODING, STATE_FILLING, STATE_FLOOR, STATE_JOINING,
-    STATE_LOSSES, STATE_LOST, STATE_MARKS, STATE_ORDINALS, STATE_PLAN, STATE_ROSTER, STATE_STANDING,
-    STATE_VIEW, STATE_VOTES,
+    STATE_ADDRESSES, STATE_CLOCK, STATE_DOTS, STATE_ENCODING, STATE_FEATURES, STATE_FILLING, STATE_FLOOR,
+    STATE_JOINING, STATE_LOSSES, STATE_LOST, STATE_MARKS, STATE_ORDINALS, STATE_PLAN, STATE_ROSTER,
+    STATE_STANDING, STATE_VIEW, STATE_VOTES,
 };
 use crate::membership::Membership;
 use crate::membership::message::Votes;
@@ -110,6 +110,7 @@ impl Node {
         let mut node = Self::assemble(cx, marks, states.counters, states.checkpoint, states.votes);
         node.peers.addresses = states.addresses;
         node.peers.encoding.has_switched = states.has_switched;
+        node.peers.has_features = states.has_features;
         node.peers.origin = states.origin;
         (node.transfer.lost, node.is_joining) = (states.lost, states.is_joining);
         if let Some(mut stored) = states.views {
@@ -192,6 +193,7 @@ struct States {
     checkpoint: Option<Checkpoint>,
     marks: Option<Marks>,
     has_switched: bool,
+    has_features: bool,
     plan: Option<(u64, Plan)>,
     votes: Votes,
     losses: Losses,
@@ -274,6 +276,7 @@ impl States {
             roster: entries.read(STATE_ROSTER, read_roster)?,
             checkpoint: entries.read(STATE_FILLING, Checkpoint::decode)?,
             marks: entries.read(STATE_MARKS, Marks::decode)?,
+            has_features: entries.read(STATE_FEATURES, |_| Ok(()))?.is_some(),
             has_switched: entries.read(STATE_ENCODING, |_| Ok(()))?.is_some(),
             plan: entries.read(STATE_PLAN, |reader| Ok((reader.u64()?, Plan::decode(reader)?)))?,
             votes: entries.read(STATE_VOTES, Votes::decode)?.unwrap_or_default(),
@@ -329,7 +332,8 @@ pub(crate) fn is_caught_up(recovered: &Recovered) -> bool {
     matches!(standing, Ok(Some(Standing { is_full: true, .. })))
 }
 
-const OPTIONAL: [StateName; 8] = [
+const OPTIONAL: [StateName; 9] = [
+    STATE_FEATURES,
     STATE_FILLING,
     STATE_ENCODING,
     STATE_PLAN,

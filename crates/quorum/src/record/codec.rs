@@ -1,12 +1,13 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_causality::{DottedSet, HybridStamp};
-use quorate_core::StoreId;
+use quorate_core::{StoreId, Time};
 use quorate_storage::error::WireError;
 use quorate_storage::internal::wire::Reader;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::doubles::REPLACED_MAX;
 use super::{Acceptor, Latest, Proposal, Record, Sibling, Tagged};
+use crate::crdt::State;
 use crate::keyspace::Manner;
 use crate::session::Dependencies;
 use crate::version::{Ordinal, Stamp};
@@ -24,15 +25,21 @@ impl Record {
             }
             Self::Causal(_) => siblings.len(),
             Self::Consensus(acceptor) => proposal_length(&acceptor.accepted),
+            Self::Crdt(_) => 0,
         };
         let mut out = BytesMut::with_capacity(HEAD + length);
-        out.put_u8(VERSION);
+        let is_extended = matches!(self, Self::Crdt(_) | Self::LastWriter(Latest { expires: Some(_), .. }));
+        out.put_u8(if is_extended { VERSION_EXTENDED } else { VERSION });
         out.put_u8(self.manner().to_u8());
         match self {
             Self::Causal(_) => out.put_slice(&siblings),
+            Self::Crdt(state) => state.encode(&mut out),
             Self::LastWriter(latest) => {
                 out.put_u64_le(latest.stamp.hybrid.as_u64());
                 out.put_u128_le(latest.stamp.store.get());
+                if let Some(expires) = latest.expires {
+                    out.put_u64_le(expires.as_nanos());
+                }
                 latest.dependencies.write_to(&mut out);
                 put_value(&mut out, latest.value.as_ref());
             }
@@ -62,6 +69,10 @@ impl Record {
         }
         match body[0] {
             VERSION => Manner::from_u8(body[1]).ok_or(WireError::Field("manner")),
+            VERSION_EXTENDED => match Manner::from_u8(body[1]) {
+                Some(manner @ (Manner::Causal | Manner::LastWriter)) => Ok(manner),
+                _ => Err(WireError::Field("manner")),
+            },
             other => Err(WireError::Version(other)),
         }
     }
@@ -84,7 +95,9 @@ impl Record {
     /// Decodes bytes for which [`check`](Self::check) has returned `manner`.
     pub(crate) fn decode_checked(bytes: &Bytes, manner: Manner) -> Result<Self, WireError> {
         let mut reader = Reader::new(bytes.slice(2..bytes.len() - 4));
+        let is_extended = bytes[0] == VERSION_EXTENDED;
         let record = match manner {
+            Manner::Causal if is_extended => Self::Crdt(Box::new(State::decode(&mut reader)?)),
             Manner::Causal => {
                 let rest = reader.rest();
                 let set = DottedSet::from_bytes(&rest, |value| decode_sibling(rest.slice_ref(value)))
@@ -94,8 +107,9 @@ impl Record {
             Manner::LastWriter => {
                 let hybrid = HybridStamp::from_u64(reader.u64()?);
                 let stamp = Stamp { hybrid, store: StoreId::new(reader.u128()?) };
+                let expires = if is_extended { Some(Time::from_nanos(reader.u64()?)) } else { None };
                 let dependencies = Dependencies::read_from(&mut reader)?;
-                Self::LastWriter(Latest { stamp, dependencies, value: read_value(&mut reader)? })
+                Self::LastWriter(Latest { stamp, dependencies, expires, value: read_value(&mut reader)? })
             }
             Manner::Register => {
                 let (tag, deleted) = (Ordinal::decode(&mut reader)?, reader.u32()?);
@@ -203,6 +217,8 @@ pub(crate) fn read_proposal(reader: &mut Reader) -> Result<Proposal, WireError> 
 }
 
 const VERSION: u8 = 1;
+/// A set, map or counter, or a value with a time to live. Release 0.1.3 cannot read it.
+const VERSION_EXTENDED: u8 = 2;
 const ORDINAL_BYTES: usize = 24;
 /// The usual size of a record without its value.
 const HEAD: usize = 64;

@@ -45,7 +45,12 @@ fn a_causal() -> impl Strategy<Value = Record> {
 
 fn a_latest() -> impl Strategy<Value = Record> {
     (0u64..4, 0u128..3, a_value(), 0u64..3).prop_map(|(millis, store, value, count)| {
-        Record::LastWriter(Latest { stamp: stamp(millis, store), value, dependencies: dependencies(count) })
+        Record::LastWriter(Latest {
+            stamp: stamp(millis, store),
+            value,
+            dependencies: dependencies(count),
+            expires: None,
+        })
     })
 }
 
@@ -156,7 +161,12 @@ fn a_lineage_holds_the_last_change_of_each_proposer() {
 fn a_timestamp_tie_is_broken_deterministically() {
     let latest = |text: &'static str| {
         let value = Some(Bytes::from_static(text.as_bytes()));
-        Record::LastWriter(Latest { stamp: stamp(1, 1), value, dependencies: Dependencies::default() })
+        Record::LastWriter(Latest {
+            stamp: stamp(1, 1),
+            value,
+            dependencies: Dependencies::default(),
+            expires: None,
+        })
     };
     let (one, other) = (latest("one"), latest("other"));
     assert_eq!(merged(&one, &other), merged(&other, &one));

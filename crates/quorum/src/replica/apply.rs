@@ -7,9 +7,10 @@ use quorate_storage::Key;
 use quorate_storage::internal::wire::Reader;
 
 use super::held::{Change, Held};
-use super::{Job, Observer, Replica};
+use super::{Job, Observer, Replica, Ticket};
 use crate::config::unions;
 use crate::context::Ctx;
+use crate::crdt::Update;
 use crate::keyspace::merge_all;
 use crate::record::{
     Acceptor, Latest, Proposal, Record, Sibling, Tagged, Takeover, digest, living, read_proposal, write_id,
@@ -96,6 +97,9 @@ impl Replica {
             // Acceptor state changes only through Paxos.
             Ask::Write { .. } if manner == Manner::Consensus => Err(Refusal::Manner(manner)),
             Ask::Write { record: written } => self.merge(cx, key, record, written, Source::Coordinator),
+            Ask::Mint { value, .. } if cx.data_type_of(key.keyspace).is_some() => {
+                update(cx, key, record, bytes.map_or(0, Bytes::len), value.as_ref())
+            }
             Ask::Mint { context, writes, value, dependencies, is_doubled } => {
                 // This node's own requests go to no second replica, so a first attempt needs no ID.
                 let write =
@@ -175,6 +179,9 @@ impl Replica {
         let other = Record::decode(&bytes).map_err(|_| Refusal::Malformed)?;
         if other.manner() != manner {
             return Err(Refusal::Manner(manner));
+        }
+        if matches!(other, Record::Crdt(_)) != cx.data_type_of(key.keyspace).is_some() {
+            return Err(Refusal::Keyspace);
         }
         match &other {
             Record::LastWriter(latest) => {
@@ -287,6 +294,40 @@ impl Replica {
         }
         Ok((Answer::Record(Some(bytes.clone())), Some(Change::encoded(record, bytes))))
     }
+}
+
+/// Applies an update to a set, map or counter, whose record has `stored_len` bytes.
+fn update(
+    cx: &mut Ctx,
+    key: &Key,
+    record: Option<&Record>,
+    stored_len: usize,
+    value: Option<&Bytes>,
+) -> Applied {
+    let (_, update) = Ticket::split(value).ok_or(Refusal::Malformed)?;
+    let update = Update::decode(update).map_err(|_| Refusal::Malformed)?;
+    if cx.data_type_of(key.keyspace) != Some(update.data_type) {
+        return Err(Refusal::Keyspace);
+    }
+    // A joining replica may lack the record, and would write in a generation that the others have compacted.
+    let (_, is_current) = cx.owns(key);
+    if !is_current {
+        return Err(Refusal::NotOwner);
+    }
+    let mut state = match record {
+        Some(Record::Crdt(state)) => state.clone(),
+        Some(_) => return Err(Refusal::Keyspace),
+        None => Box::default(),
+    };
+    let random = cx.rng.next_u64() as u32;
+    state.apply(&update, cx.actor, random, cx.seconds().unwrap_or(0))?;
+    let record = Record::Crdt(state);
+    let bytes = record.encode();
+    // Merges can exceed the limit, and a removal must then still work.
+    if bytes.len() > cx.config.record_bytes_max.max(stored_len) {
+        return Err(Refusal::TooLarge);
+    }
+    Ok((Answer::Record(Some(bytes.clone())), Some(Change::encoded(record, bytes))))
 }
 
 /// Promises a ballot, unless a higher one was promised.

@@ -51,7 +51,7 @@ impl Counters {
             Record::Consensus(acceptor) => (acceptor.promised.counter, 0),
             Record::Register(tagged) => (tagged.tag.counter, 0),
             Record::Causal(set) => (0, set.context().get(cx.actor)),
-            Record::LastWriter(_) => (0, 0),
+            Record::LastWriter(_) | Record::Crdt(_) => (0, 0),
         };
         if dots > self.purged_dots {
             self.purged_dots = dots;

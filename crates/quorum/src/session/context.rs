@@ -51,6 +51,6 @@ impl Context {
             _ => return Err(WireError::Field("context")),
         };
         reader.finish()?;
-        Ok(Self { seen, writes })
+        Ok(Self { seen, writes, ttl: None })
     }
 }

@@ -1,6 +1,8 @@
 //! View changes, procedures and key listings that wait for the state machine.
 
-use quorate_core::{Core as _, Time};
+use std::collections::BTreeMap;
+
+use quorate_core::{Core as _, NodeId, Time};
 use tokio::sync::oneshot::Sender;
 
 #[cfg(feature = "scan")]
@@ -13,6 +15,10 @@ type Reply<T, E = Error> = Sender<Result<T, E>>;
 
 /// A request other than an operation on one key.
 pub(crate) enum Command {
+    /// Asks for the known addresses of the members.
+    Addresses {
+        reply: Reply<BTreeMap<NodeId, String>>,
+    },
     View {
         view: View,
         reply: Reply<()>,
@@ -37,14 +43,19 @@ pub(super) struct Commands {
     /// Each with the time of its submission.
     views: Vec<(View, Time, Reply<()>)>,
     #[cfg(feature = "procedures")]
-    procedures: std::collections::BTreeMap<ProcedureId, Reply<Completed, ProcedureError>>,
+    procedures: BTreeMap<ProcedureId, Reply<Completed, ProcedureError>>,
     #[cfg(feature = "scan")]
-    lists: std::collections::BTreeMap<u64, Reply<Keys>>,
+    lists: BTreeMap<u64, Reply<Keys>>,
 }
 
 impl Commands {
     pub(super) fn start(&mut self, core: &mut Node, now: Time, command: Command) {
         match command {
+            Command::Addresses { reply } => {
+                let members = core.view().nodes();
+                let known = core.addresses().0.iter().filter(|(node, _)| members.contains(node));
+                let _ = reply.send(Ok(known.map(|(node, (_, address))| (*node, address.clone())).collect()));
+            }
             Command::View { reply, .. } if self.views.len() >= VIEWS_MAX => {
                 let _ = reply.send(Err(Error::Refused(Refusal::Overloaded)));
             }

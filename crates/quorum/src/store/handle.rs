@@ -1,47 +1,84 @@
+//! What the keyspace handles have in common.
+
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::Time;
 use quorate_storage::{Key, KeyspaceId};
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use super::host::Request;
 use super::{Session, Store, StoreError};
+use crate::client::{Client, protocol};
+use crate::keyspace::Kind;
 use crate::level::{Level, Sloppy};
 use crate::operation::{Action, Context, Done, Failure, Operation, Success};
+use crate::session::Token;
 
 /// The operation settings that all keyspace handles share.
 #[derive(Clone, Debug)]
-pub(super) struct Handle {
-    pub(super) store: Store,
+pub(crate) struct Handle {
+    pub(super) backend: Backend,
     pub(super) keyspace: KeyspaceId,
+    pub(super) kind: Kind,
     pub(super) read: Level,
     pub(super) write: Level,
     pub(super) within: Duration,
     pub(super) session: Option<Session>,
 }
 
+/// Where a handle's operations are coordinated.
+#[derive(Clone, Debug)]
+pub(crate) enum Backend {
+    Local(Store),
+    Remote(Client),
+}
+
 impl Handle {
-    pub(super) fn new(store: Store, keyspace: KeyspaceId) -> Self {
-        let within = WITHIN.min(store.0.operation_max);
-        Self { store, keyspace, read: Level::QUORUM, write: Level::QUORUM, within, session: None }
+    pub(crate) fn new(backend: Backend, keyspace: KeyspaceId, kind: Kind) -> Self {
+        Self {
+            backend,
+            keyspace,
+            kind,
+            read: Level::QUORUM,
+            write: Level::QUORUM,
+            within: WITHIN,
+            session: None,
+        }
+    }
+
+    /// This handle, with the part of its timeout that remains.
+    pub(super) fn remaining(&self, started: Instant) -> Self {
+        let within = match &self.backend {
+            Backend::Local(store) => self.within.min(store.0.operation_max),
+            Backend::Remote(_) => self.within,
+        };
+        Self { within: within.saturating_sub(started.elapsed()), ..self.clone() }
     }
 
     /// Runs an operation. Once started, it continues even if the future is dropped.
     pub(super) async fn run(&self, key: impl Into<Bytes>, action: Action) -> Result<Done, StoreError> {
         let given = self.session.as_ref().map(Session::begin).transpose()?;
-        let operation = Operation {
-            key: Key::new(self.keyspace, key),
-            action,
-            deadline: Time::MAX,
-            session: given.clone(),
-        };
-        let (reply, answer) = oneshot::channel();
-        let request = Request::Operate { operation, within: self.within, reply };
-        self.store.0.driver.send(request).map_err(StoreError::unanswered)?;
-        let (result, token) = match answer.await.map_err(|_| StoreError::Stopped)? {
-            Ok(Success { done, session }) => (Ok(done), session),
-            Err(Failure { error, session }) => (Err(error.into()), session),
+        let key = Key::new(self.keyspace, key);
+        let (result, token) = match &self.backend {
+            Backend::Local(store) => match store.operate(key, action, given.clone(), self.within).await? {
+                Ok(Success { done, session }) => (Ok(done), session),
+                Err(Failure { error, session }) => (Err(error.into()), session),
+            },
+            Backend::Remote(client) => {
+                let request =
+                    protocol::Request::Operate { kind: self.kind, key, action, session: given.clone() };
+                let extract = |response| match response {
+                    protocol::Response::Done(success) => Some(success),
+                    _ => None,
+                };
+                // The box keeps the future of a local operation small.
+                match Box::pin(client.call(&request, self.within, extract)).await {
+                    Ok(Success { done, session }) => (Ok(done), session),
+                    Err(failed) => (Err(failed.error), failed.session),
+                }
+            }
         };
         if let (Some(session), Some(given), Some(now)) = (&self.session, &given, token) {
             session.advance(given, now);
@@ -60,6 +97,22 @@ impl Handle {
             Done::WrittenSloppy { owners, hinted, .. } => Ok((owners, hinted)),
             _ => Ok((0, 0)),
         }
+    }
+}
+
+impl Store {
+    /// Has this node coordinate an operation. The outer error is that of a node that does not run it to its end.
+    pub(super) async fn operate(
+        &self,
+        key: Key,
+        action: Action,
+        session: Option<Token>,
+        within: Duration,
+    ) -> Result<Result<Success, Failure>, StoreError> {
+        let operation = Operation { key, action, deadline: Time::MAX, session };
+        let (reply, answer) = oneshot::channel();
+        self.0.driver.send(Request::Operate { operation, within, reply }).map_err(StoreError::unanswered)?;
+        answer.await.map_err(|_| StoreError::Stopped)
     }
 }
 

@@ -18,6 +18,7 @@ use quorate_storage::internal::driver::health::HealthChecks;
 use quorate_storage::internal::driver::stop_checks::StopChecks;
 use quorate_storage::internal::driver::{self, Stop};
 use quorate_storage::internal::keys::NumberMap;
+use quorate_transport::Registration;
 use tokio::sync::{oneshot, watch};
 
 use super::Detector;
@@ -48,6 +49,8 @@ type Reply = oneshot::Sender<Result<Success, Failure>>;
 
 pub(crate) struct StoreHost {
     network: Network,
+    /// The handler of clients' calls. It ends with the node, so that another can start on the same transport.
+    pub(super) clients: Option<Registration>,
     pub(super) stop_checks: StopChecks,
     name: ClusterName,
     addresses: AddressBook,
@@ -99,6 +102,7 @@ impl StoreHost {
         let status = core.status();
         Self {
             network,
+            clients: None,
             stop_checks,
             name,
             addresses,

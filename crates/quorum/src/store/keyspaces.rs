@@ -7,54 +7,6 @@ use super::{Session, StoreError};
 use crate::level::{Level, Sloppy};
 use crate::operation::{Action, Conflict, Context, Done};
 
-/// Generates a handle's option setters.
-macro_rules! how {
-    ($handle:ident) => {
-        impl $handle {
-            /// Sets the timeout of each operation, capped at [`Config::operation_max`](crate::Config::operation_max).
-            /// Default: 5 s.
-            #[doc(alias = "timeout")]
-            #[must_use]
-            pub fn within(mut self, within: Duration) -> Self {
-                self.0.within = within;
-                self
-            }
-        }
-    };
-    ($handle:ident, levels) => {
-        how!($handle);
-        impl $handle {
-            /// Sets the consistency level of reads and writes. Default: [`Level::QUORUM`].
-            #[must_use]
-            pub fn at(self, level: Level) -> Self {
-                self.reading_at(level).writing_at(level)
-            }
-
-            /// Sets the consistency level of reads.
-            #[must_use]
-            pub fn reading_at(mut self, level: Level) -> Self {
-                self.0.read = level;
-                self
-            }
-
-            /// Sets the consistency level of writes.
-            #[must_use]
-            pub fn writing_at(mut self, level: Level) -> Self {
-                self.0.write = level;
-                self
-            }
-
-            /// Runs this handle's operations in `session`.
-            #[must_use]
-            pub fn in_session(mut self, session: &Session) -> Self {
-                self.0.session = Some(session.clone());
-                self
-            }
-        }
-    };
-}
-
-// After the macro, which it uses.
 #[cfg(feature = "consensus")]
 pub(super) mod consensus;
 
@@ -80,7 +32,7 @@ pub(super) mod consensus;
 /// record it, so later reads may miss it. Use [`within`](Self::within) for timeouts, which updates the session.
 #[doc(alias("dotted version vector", "multi-value register"))]
 #[derive(Clone, Debug)]
-pub struct Causal(pub(super) Handle);
+pub struct Causal(pub(crate) Handle);
 
 impl Causal {
     /// Returns the key's values and the context for replacing them.
@@ -179,7 +131,7 @@ impl Causal {
     }
 }
 
-how!(Causal, levels);
+how!(Causal, sessions);
 
 /// The result of a causal read.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -222,7 +174,7 @@ impl Siblings {
 /// session.
 #[doc(alias("LWW", "last write wins"))]
 #[derive(Clone, Debug)]
-pub struct LastWriter(pub(super) Handle);
+pub struct LastWriter(pub(crate) Handle);
 
 impl LastWriter {
     /// Returns the key's value, if any.
@@ -260,6 +212,35 @@ impl LastWriter {
     /// If [`StoreError::outcome`] is `Unknown`, the write may have taken effect or may do so later.
     pub async fn put(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<(), StoreError> {
         self.write(key, Some(value.into())).await
+    }
+
+    /// Writes a value that expires after `ttl`, which is between a millisecond and 100 years. A later write replaces the
+    /// value and its expiry, so writing it again renews it.
+    ///
+    /// An expired value reads as absent, and its space is freed. The [manual](crate::manual::data_types#time-to-live) gives
+    /// the effects of clock skew.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use quorate_quorum::{error::StoreError, keyspace::LastWriter};
+    ///
+    /// async fn sign_in(sessions: &LastWriter) -> Result<(), StoreError> {
+    ///     sessions.put_with_ttl("3f9a", "alice", Duration::from_secs(1800)).await
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// As for [`put`](Self::put). [`Error::Unsupported`](crate::error::Error::Unsupported) until all members run a release
+    /// after 0.1.3.
+    #[doc(alias("TTL", "time to live", "expire"))]
+    pub async fn put_with_ttl(
+        &self,
+        key: impl Into<Bytes>,
+        value: impl Into<Bytes>,
+        ttl: Duration,
+    ) -> Result<(), StoreError> {
+        self.0.run(key, Action::put_with_ttl(self.0.write, value.into(), ttl)).await.map(drop)
     }
 
     /// Deletes the value.
@@ -302,7 +283,7 @@ impl LastWriter {
     }
 }
 
-how!(LastWriter, levels);
+how!(LastWriter, sessions);
 
 /// A handle to linearizable read/write registers (the ABD algorithm). Cloning is cheap.
 ///
@@ -322,7 +303,7 @@ how!(LastWriter, levels);
 /// An operation that has started continues if its future is dropped, so its outcome is unknown.
 #[doc(alias("ABD", "linearizable", "atomic register"))]
 #[derive(Clone, Debug)]
-pub struct Register(pub(super) Handle);
+pub struct Register(pub(crate) Handle);
 
 impl Register {
     /// Returns the register's value, if any.

@@ -2,8 +2,9 @@
 
 use quorate_storage::KeyspaceId;
 
+use super::handle::{Backend, Handle};
 use super::{Causal, KeyspaceError, LastWriter, Register, Session, Store};
-use crate::keyspace::Manner;
+use crate::keyspace::{Kind, Manner};
 
 impl Store {
     /// Returns a handle to a last-writer-wins keyspace.
@@ -25,7 +26,7 @@ impl Store {
     ///
     /// Fails if the keyspace is not in [`Config::keyspaces`](crate::Config::keyspaces) or has another mode.
     pub fn last_writer(&self, keyspace: KeyspaceId) -> Result<LastWriter, KeyspaceError> {
-        self.handle(keyspace, Manner::LastWriter).map(LastWriter)
+        self.handle(keyspace, Kind::Plain(Manner::LastWriter)).map(LastWriter)
     }
 
     /// Returns a handle to a causal keyspace, which keeps concurrent writes as siblings.
@@ -34,7 +35,7 @@ impl Store {
     ///
     /// Fails if the keyspace is not in [`Config::keyspaces`](crate::Config::keyspaces) or has another mode.
     pub fn causal(&self, keyspace: KeyspaceId) -> Result<Causal, KeyspaceError> {
-        self.handle(keyspace, Manner::Causal).map(Causal)
+        self.handle(keyspace, Kind::Plain(Manner::Causal)).map(Causal)
     }
 
     /// Returns a handle to a keyspace of linearizable registers.
@@ -43,11 +44,29 @@ impl Store {
     ///
     /// Fails if the keyspace is not in [`Config::keyspaces`](crate::Config::keyspaces) or has another mode.
     pub fn register(&self, keyspace: KeyspaceId) -> Result<Register, KeyspaceError> {
-        self.handle(keyspace, Manner::Register).map(Register)
+        self.handle(keyspace, Kind::Plain(Manner::Register)).map(Register)
     }
 
     /// Creates an empty session.
     pub fn session(&self) -> Session {
         Session::default()
+    }
+
+    pub(super) fn handle(&self, keyspace: KeyspaceId, kind: Kind) -> Result<Handle, KeyspaceError> {
+        self.check(keyspace, kind)?;
+        Ok(Handle::new(Backend::Local(self.clone()), keyspace, kind))
+    }
+
+    /// Checks that the keyspace is configured with this consistency mode or data type.
+    pub(super) fn check(&self, keyspace: KeyspaceId, wanted: Kind) -> Result<(), KeyspaceError> {
+        let configured = self.0.keyspaces.get(&keyspace).ok_or(KeyspaceError::Unknown(keyspace))?;
+        if configured.kind() != wanted {
+            return Err(KeyspaceError::Manner {
+                keyspace,
+                wanted: wanted.manner(),
+                manner: configured.manner,
+            });
+        }
+        Ok(())
     }
 }

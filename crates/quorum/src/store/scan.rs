@@ -1,19 +1,27 @@
 //! Paged key scans: a listing of candidate keys, then an ordinary read of each.
 
+mod range;
+
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::Poll;
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_storage::Key;
 use tokio::time::Instant;
 
+pub use self::range::{KeyRange, RangePage};
 #[cfg(feature = "consensus")]
 use super::Consensus;
 use super::commands::Command;
-use super::handle::Handle;
-use super::{Causal, LastWriter, Register, Siblings, StoreError};
-use crate::{Action, Context, Done};
+use super::crdt::{Counter, Map, Set, decode_state};
+use super::handle::{Backend, Handle};
+use super::{Causal, LastWriter, Register, Siblings, Store, StoreError};
+use crate::client::protocol::{Request, Response};
+use crate::crdt::{Fields, Members, count_from_bytes};
+use crate::scan::listing::Keys;
+use crate::{Action, Change, Done, Level, Manner};
 
 /// One page of a key scan.
 ///
@@ -49,12 +57,37 @@ pub struct Page<V> {
     pub next: Option<Bytes>,
 }
 
-/// Generates a handle's `scan`.
-macro_rules! scan {
-    ($handle:ident, $value:ty, $read:expr, $found:expr) => {
+/// Generates a handle's `scan_range`.
+macro_rules! scan_range {
+    ($handle:ident, $value:ty, $found:expr) => {
         impl $handle {
-            /// Returns up to `limit` keys and their values, starting at `from` inclusive. `limit` is clamped to between
-            /// 1 and 1,000. [`Page`] has an example and the guarantees.
+            /// Returns up to `limit` keys of a range or prefix, and their values. `limit` is clamped to between 1 and
+            /// 1,000. [`KeyRange`] has an example.
+            ///
+            /// # Errors
+            ///
+            /// As for a read. The timeout applies to the whole page, which is safe to request again.
+            #[doc(alias = "scan_prefix")]
+            pub async fn scan_range(
+                &self,
+                range: impl Into<KeyRange>,
+                limit: usize,
+            ) -> Result<RangePage<$value>, StoreError> {
+                self.0.scan(range.into(), limit, $found).await
+            }
+        }
+    };
+}
+
+/// Generates a handle's `scan` and `scan_range`.
+macro_rules! scan {
+    ($handle:ident, $value:ty, $found:expr) => {
+        scan_range!($handle, $value, $found);
+
+        impl $handle {
+            /// Returns up to `limit` keys and their values, from `from` inclusive to the end of the keyspace. For a prefix,
+            /// use [`scan_range`](Self::scan_range). `limit` is clamped to between 1 and 1,000. [`Page`] has an example and
+            /// the guarantees.
             ///
             /// # Errors
             ///
@@ -64,46 +97,87 @@ macro_rules! scan {
                 from: impl Into<Bytes>,
                 limit: usize,
             ) -> Result<Page<$value>, StoreError> {
-                self.0.scan(from.into(), limit, $read(self.0.read), $found).await
+                let page = self.scan_range(from.into().., limit).await?;
+                Ok(Page { entries: page.entries, next: page.rest.map(|rest| rest.start().clone()) })
             }
         }
     };
 }
 
-scan!(Causal, Siblings, |level| Action::Read { level }, |values: Vec<_>, context| {
-    (!values.is_empty()).then_some(Siblings { values, context })
+scan!(Causal, Siblings, |done| match done {
+    Done::Read { values, context } if !values.is_empty() => Some(Siblings { values, context }),
+    _ => None,
 });
-scan!(LastWriter, Bytes, |level| Action::Read { level }, |mut values, _| values.pop());
-scan!(Register, Bytes, |_| Action::ReadRegister, |mut values, _| values.pop());
+scan!(LastWriter, Bytes, only_value);
+scan!(Register, Bytes, only_value);
 #[cfg(feature = "consensus")]
-scan!(Consensus, Bytes, |_| Action::Change(crate::Change::Read), |mut values, _| values.pop());
+scan!(Consensus, Bytes, only_value);
+scan_range!(Set, Members, |done| Members::from_bytes(only_value(done)?).ok().filter(|set| !set.is_empty()));
+scan_range!(Map, Fields, |done| Fields::from_bytes(only_value(done)?).ok().filter(|map| !map.is_empty()));
+// A sum that does not fit fails only its own entry.
+scan_range!(Counter, Result<i64, StoreError>, |done| {
+    Some(decode_state(done, count_from_bytes)).filter(|count| *count != Ok(0))
+});
+
+fn only_value(done: Done) -> Option<Bytes> {
+    done.single().unwrap_or_default()
+}
 
 impl Handle {
+    /// `found` returns `None` for a key that has no value.
     async fn scan<V>(
         &self,
-        from: Bytes,
+        range: KeyRange,
         limit: usize,
-        read: Action,
-        found: fn(Vec<Bytes>, Context) -> Option<V>,
-    ) -> Result<Page<V>, StoreError> {
+        found: fn(Done) -> Option<V>,
+    ) -> Result<RangePage<V>, StoreError> {
         let started = Instant::now();
-        // No key is longer, so the rest cannot affect the order.
-        let from = Key::new(self.keyspace, from.slice(..from.len().min(Key::BYTES_MAX + 1)));
-        let list = |reply| Command::List { from, limit, level: self.read, within: self.within, reply };
-        let (keys, next) = self.store.command(list).await?;
+        let (mut keys, next) = self.list(range.start(), limit).await?;
+        keys.retain(|key| range.contains(key));
+        let read = match self.kind.manner() {
+            Manner::Causal | Manner::LastWriter => Action::Read { level: self.read },
+            Manner::Register => Action::ReadRegister,
+            Manner::Consensus => Action::Change(Change::Read),
+        };
         let mut entries = Vec::with_capacity(keys.len());
         for keys in keys.chunks(READS_MAX) {
             let handle = Self { within: self.within.saturating_sub(started.elapsed()), ..self.clone() };
             let reads = keys.iter().map(|key| Box::pin(handle.run(key.clone(), read.clone())));
             for (key, done) in keys.iter().zip(join(reads).await) {
-                let value = match done? {
-                    Done::Read { values, context } => found(values, context),
-                    done => found(done.single().into_iter().flatten().collect(), Context::default()),
-                };
-                entries.extend(value.map(|value| (key.clone(), value)));
+                entries.extend(found(done?).map(|value| (key.clone(), value)));
             }
         }
-        Ok(Page { entries, next })
+        let next = next.filter(|next| range.contains(next));
+        Ok(RangePage { entries, rest: next.map(|next| range.starting_at(next)) })
+    }
+
+    async fn list(&self, from: &Bytes, limit: usize) -> Result<Keys, StoreError> {
+        // No key is longer, so the rest cannot affect the order.
+        let from = Key::new(self.keyspace, from.slice(..from.len().min(Key::BYTES_MAX + 1)));
+        match &self.backend {
+            Backend::Local(store) => store.list(from, limit, self.read, self.within).await,
+            Backend::Remote(client) => {
+                let limit = u32::try_from(limit).unwrap_or(u32::MAX);
+                let request = Request::List { kind: self.kind, from, limit, level: self.read };
+                let extract = |response| match response {
+                    Response::Listed { keys, next } => Some((keys, next)),
+                    _ => None,
+                };
+                client.call(&request, self.within, extract).await.map_err(|failed| failed.error)
+            }
+        }
+    }
+}
+
+impl Store {
+    pub(super) async fn list(
+        &self,
+        from: Key,
+        limit: usize,
+        level: Level,
+        within: Duration,
+    ) -> Result<Keys, StoreError> {
+        self.command(|reply| Command::List { from, limit, level, within, reply }).await
     }
 }
 

@@ -15,7 +15,9 @@ use quorate_transport::{ProtocolId, Transport};
 use super::disk::Disk;
 use super::host::StoreHost;
 use super::seeds::{AddressBook, Found, Seeds, own_address};
+use super::server::Server;
 use super::{Detector, Shared, Store};
+use crate::client::CLIENT_PROTOCOL;
 use crate::hints::stored::HINTS;
 use crate::hints::{self, HintLog, Shelf};
 use crate::io::{Event, Input};
@@ -31,6 +33,7 @@ pub struct Builder {
     storage: Box<dyn Storage>,
     config: Config,
     protocol: ProtocolId,
+    client_protocol: Option<ProtocolId>,
     wall: Box<dyn TimeSource + Send>,
     liveness: Option<Detector>,
     hints: Option<Box<dyn HintLog>>,
@@ -83,6 +86,7 @@ impl Store {
             storage: Box::new(storage),
             config,
             protocol: QUORUM_PROTOCOL,
+            client_protocol: None,
             wall: Box::new(WallSource::new()),
             liveness: None,
             hints: None,
@@ -143,10 +147,18 @@ impl Builder {
         self
     }
 
-    /// Sets the protocol ID, so that several stores can share a transport.
+    /// Sets the protocol ID, so that several stores can share a transport. A store with another ID than the default serves
+    /// clients only if it has a [`client_protocol`](Self::client_protocol).
     #[must_use]
     pub fn protocol(mut self, protocol: ProtocolId) -> Self {
         self.protocol = protocol;
+        self
+    }
+
+    /// Sets the protocol ID on which the store serves [clients](crate::client). Default: [`CLIENT_PROTOCOL`].
+    #[must_use]
+    pub fn client_protocol(mut self, protocol: ProtocolId) -> Self {
+        self.client_protocol = Some(protocol);
         self
     }
 
@@ -353,12 +365,18 @@ impl Builder {
         let builder = driver::builder::<StoreHost>(config.node, config.operations_max);
         let decode = |from, body| Ok(Input::Message { from, message: wire::decode(body)? });
         let network = driver::connect(Arc::clone(&transport), protocol, builder.inbox(), decode)?;
+        let server = Arc::new(Server::default());
+        let client_protocol =
+            self.client_protocol.or((protocol == QUORUM_PROTOCOL).then_some(CLIENT_PROTOCOL));
+        let clients = client_protocol.map(|protocol| transport.register(protocol, server.clone()));
+        let clients = clients.transpose().map_err(|error| StartError::Transport(error.to_string()))?;
         let mut addresses = AddressBook::new(transport, protocol, self.seeds);
         addresses.update(core.addresses());
         let events = Events::new(config.node, observer);
-        let host =
+        let mut host =
             StoreHost::new(&core, network, name, addresses, events, wall, liveness, disk.hints.clone());
-        Ok(Store(Arc::new(Shared {
+        host.clients = clients;
+        let store = Store(Arc::new(Shared {
             node: config.node,
             observer: host.publisher.observer(),
             stop_checks: host.stop_checks.mailbox().clone(),
@@ -385,7 +403,9 @@ impl Builder {
             operation_max: config.operation_max,
             #[cfg(feature = "procedures")]
             replicas_max,
-        })))
+        }));
+        server.serve(&store);
+        Ok(store)
     }
 }
 

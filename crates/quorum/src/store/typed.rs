@@ -6,6 +6,7 @@ mod rewrite;
 
 use std::fmt;
 use std::marker::PhantomData;
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::Schema;
@@ -15,7 +16,8 @@ use tokio::time::Instant;
 
 use self::encoding::{CODEC, at_key, decode};
 pub use self::merge::Merge;
-use super::{Causal, Consensus, LastWriter, Page, Register, Siblings, StoreError};
+use super::scan::{KeyRange, Page, RangePage};
+use super::{Causal, Consensus, LastWriter, Register, Siblings, StoreError};
 use crate::Context;
 
 /// A keyspace handle `H` whose values are of type `T`. Cloning is cheap.
@@ -76,7 +78,24 @@ macro_rules! typed {
         }
 
         impl<T: Serialize + DeserializeOwned> Typed<$handle, T> {
-            /// Returns up to `limit` keys and their values, starting at `from` inclusive.
+            /// Returns up to `limit` keys of a range or prefix, and their values. A value that is not a `T` fails only its own
+            /// entry, with [`StoreError::Codec`].
+            #[doc(alias = "scan_prefix")]
+            pub async fn scan_range(
+                &self,
+                range: impl Into<KeyRange>,
+                limit: usize,
+            ) -> Result<RangePage<Result<$value, StoreError>>, StoreError> {
+                let RangePage { entries, rest } = self.handle.scan_range(range, limit).await?;
+                let entries = entries.into_iter().map(|(key, value)| {
+                    let value = $decode(&value, self.schema).map_err(|error| at_key(&key, error));
+                    (key, value)
+                });
+                Ok(RangePage { entries: entries.collect(), rest })
+            }
+
+            /// Returns up to `limit` keys and their values, from `from` inclusive to the end of the keyspace. A value that is
+            /// not a `T` fails the page, unlike with [`scan_range`](Self::scan_range).
             pub async fn scan(
                 &self,
                 from: impl Into<Bytes>,
@@ -143,6 +162,17 @@ impl<T: Serialize + DeserializeOwned> Typed<LastWriter, T> {
     pub async fn put(&self, key: impl Into<Bytes>, value: &T) -> Result<(), StoreError> {
         let writer = self.handle.0.writer(self.schema).await?;
         LastWriter(writer.handle.clone()).put(key, writer.encode(value)?).await
+    }
+
+    /// Writes a value that expires after `ttl`.
+    pub async fn put_with_ttl(
+        &self,
+        key: impl Into<Bytes>,
+        value: &T,
+        ttl: Duration,
+    ) -> Result<(), StoreError> {
+        let writer = self.handle.0.writer(self.schema).await?;
+        LastWriter(writer.handle.clone()).put_with_ttl(key, writer.encode(value)?, ttl).await
     }
 
     /// Deletes the value.

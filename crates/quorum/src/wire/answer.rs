@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use bytes::BufMut;
+use bytes::{BufMut, BytesMut};
 use quorate_causality::HybridStamp;
 
 use super::{Reader, ReaderExt, WireError, Writer};
@@ -40,25 +40,7 @@ pub(super) fn encode<'a>(answer: &'a Answer, writer: &mut Writer<'a>) {
         }
         Answer::Refused(refusal) => {
             writer.head.put_u8(7);
-            let (reason, manner) = match refusal {
-                Refusal::StaleView => (1, 0),
-                Refusal::OwnerBehind => (2, 0),
-                Refusal::StaleRoster => (3, 0),
-                Refusal::Filling => (4, 0),
-                Refusal::NotOwner => (5, 0),
-                Refusal::Manner(manner) => (6, manner.to_u8()),
-                Refusal::Keyspace => (7, 0),
-                Refusal::Overloaded => (8, 0),
-                Refusal::Drift => (9, 0),
-                Refusal::TooLarge => (10, 0),
-                Refusal::Malformed => (11, 0),
-                Refusal::Damaged => (12, 0),
-                Refusal::Context => (13, 0),
-                Refusal::Changed => (14, 0),
-                Refusal::Behind => (15, 0),
-            };
-            writer.head.put_u8(reason);
-            writer.head.put_u8(manner);
+            put_refusal(*refusal, writer.head);
         }
     }
 }
@@ -86,7 +68,29 @@ pub(super) fn decode(reader: &mut Reader) -> Result<Answer, WireError> {
     })
 }
 
-fn decode_refusal(reason: u8, manner: u8) -> Result<Refusal, WireError> {
+pub(crate) fn put_refusal(refusal: Refusal, out: &mut BytesMut) {
+    let (reason, manner) = match refusal {
+        Refusal::StaleView => (1, 0),
+        Refusal::OwnerBehind => (2, 0),
+        Refusal::StaleRoster => (3, 0),
+        Refusal::Filling => (4, 0),
+        Refusal::NotOwner => (5, 0),
+        Refusal::Manner(manner) => (6, manner.to_u8()),
+        Refusal::Keyspace => (7, 0),
+        Refusal::Overloaded => (8, 0),
+        Refusal::Drift => (9, 0),
+        Refusal::TooLarge => (10, 0),
+        Refusal::Malformed => (11, 0),
+        Refusal::Damaged => (12, 0),
+        Refusal::Context => (13, 0),
+        Refusal::Changed => (14, 0),
+        Refusal::Behind => (15, 0),
+    };
+    out.put_u8(reason);
+    out.put_u8(manner);
+}
+
+pub(crate) fn decode_refusal(reason: u8, manner: u8) -> Result<Refusal, WireError> {
     if reason != 6 && manner != 0 {
         return Err(WireError::Field("refusal"));
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::{NodeId, Outcome as Effect, Rng, Time};
 use quorate_quorum::Level;
+use quorate_quorum::crdt::Update;
 use quorate_quorum::error::Error;
 use quorate_quorum::keyspace::Context;
 use quorate_quorum::level::Sloppy;
@@ -16,12 +17,14 @@ use quorate_sim::{Recorder, Ticket, World};
 use quorate_storage::Key;
 
 use super::carts::{Carts, Cover, Past};
+use super::data_types::{self, Count, Counters, Increment};
 use super::host::{Host, Outcome, Task};
-use super::options::{CARTS, CONSENSUS, LATEST, Options, REGISTER};
+use super::options::{CARTS, CONSENSUS, COUNTERS, LATEST, Options, REGISTER};
 
 pub(crate) struct Clients {
     pub(crate) recorder: Recorder,
     pub(crate) carts: Carts,
+    pub(crate) counters: Counters,
     clients: Vec<Client>,
     open: BTreeMap<OperationId, usize>,
     operations: u64,
@@ -63,6 +66,8 @@ struct Known {
     value: Option<i64>,
     context: Context,
     cover: Cover,
+    /// The encoded set, map or counter.
+    state: Option<Bytes>,
 }
 
 struct Asked {
@@ -75,6 +80,7 @@ enum What {
     Recorded(Ticket, Call),
     Fill(usize),
     Look(usize, Level),
+    Increment(usize),
 }
 
 impl Clients {
@@ -94,6 +100,7 @@ impl Clients {
         Self {
             recorder,
             carts,
+            counters: Counters::default(),
             clients,
             open,
             operations: 0,
@@ -220,11 +227,22 @@ impl Clients {
                 (Action::Put { level, value, context }, Call::Write(number(new)))
             }
         };
-        let cover = match &action {
+        let mut amount = 0;
+        let mut cover = match &action {
             Action::Put { context, .. } if *context != Context::default() => known.cover,
             _ => Cover::default(),
         };
         let action = match action {
+            Action::Put { .. } if options.keyspace == COUNTERS => {
+                // A deletion tries to bring the counter to zero, which lets its record be purged.
+                amount = new.unwrap_or_else(|| -data_types::values(COUNTERS, known.state)[0]);
+                Update::increment(amount).into_action(level)
+            }
+            Action::Put { .. } if options.data_type().is_some() => {
+                let (update, removed) = data_types::update(options.keyspace, known.state, new, &mut self.rng);
+                cover = removed;
+                update.into_action(level)
+            }
             Action::Put { value, context, .. } if is_weak && self.rng.chance(500_000) => {
                 Action::PutSloppy { sloppy: Sloppy { nodes: 2 }, value, context }
             }
@@ -238,8 +256,22 @@ impl Clients {
         if !world.task(node, Duration::ZERO, Task::Operate { id, operation, within: OPERATION_TIMEOUT }) {
             return false;
         }
-        let what = match (options.keyspace == CARTS || options.keyspace == LATEST && !options.sessions, reads)
-        {
+        let has_own_checker = options.keyspace == CARTS
+            || options.keyspace == LATEST && !options.sessions
+            || options.data_type().is_some();
+        let what = match (has_own_checker, reads) {
+            (true, false) if options.keyspace == COUNTERS => {
+                let begun = self.carts.moment(world.now());
+                self.counters.increments.push(Increment {
+                    key,
+                    amount,
+                    level,
+                    begun,
+                    acked: None,
+                    has_failed: false,
+                });
+                What::Increment(self.counters.increments.len() - 1)
+            }
             (true, true) => What::Look(self.carts.moment(world.now()), level),
             (true, false) => {
                 What::Fill(self.carts.write(world.now(), key, new, cover, level, client.past.clone()))
@@ -310,6 +342,24 @@ impl Clients {
                     client.past.insert(write);
                 }
             }
+            (What::Increment(place), done) => {
+                let increment = &mut self.counters.increments[place];
+                increment.has_failed = done.is_none();
+                increment.acked = done.map(|_| self.carts.moment(now));
+            }
+            (What::Look(begun, level), Some(Done::Read { mut values, .. }))
+                if options.data_type().is_some() =>
+            {
+                let state = values.pop();
+                let values = data_types::values(options.keyspace, state.clone());
+                let ended = self.carts.moment(now);
+                if options.keyspace == COUNTERS {
+                    self.counters.reads.push(Count { key, count: values[0], level, begun, ended });
+                } else {
+                    self.carts.read(key, (begun, ended), values, level, Past::new());
+                }
+                client.known.insert(key, Known { state, ..Known::default() });
+            }
             (What::Look(begun, level), Some(Done::Read { values, context })) => {
                 let values: Vec<i64> = values.iter().map(parse).collect();
                 if options.sessions {
@@ -317,7 +367,7 @@ impl Clients {
                 }
                 let ended = self.carts.moment(now);
                 let cover = self.carts.read(key, (begun, ended), values, level, client.past.clone());
-                client.known.insert(key, Known { value: None, context, cover });
+                client.known.insert(key, Known { context, cover, ..Known::default() });
             }
             (What::Look(..), _) => {}
             (What::Recorded(ticket, _), None) => self.recorder.failed(ticket),

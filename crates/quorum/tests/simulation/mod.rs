@@ -6,6 +6,7 @@
 
 mod carts;
 mod clients;
+mod data_types;
 mod disk;
 mod host;
 mod operator;
@@ -14,7 +15,7 @@ mod scenario;
 
 use quorate_sim::Seeds;
 
-use self::options::{CART_SESSIONS, MODES};
+use self::options::{CART_SESSIONS, DATA_TYPES, MODES};
 use self::scenario::simulate;
 
 #[test]
@@ -45,6 +46,13 @@ fn a_store_keeps_its_invariants_under_faults() {
 fn sessions_on_causal_keys_see_causes_first() {
     let replay = "cargo test --release -p quorate-quorum --test integration simulation::sessions";
     Seeds::from_env(0..50, replay).expect("seeds").check(|run| simulate(run, &[CART_SESSIONS]));
+}
+
+#[test]
+#[cfg_attr(debug_assertions, ignore = "simulation")]
+fn data_types_keep_their_invariants_under_faults() {
+    let replay = "cargo test --release -p quorate-quorum --test integration simulation::data_types_keep";
+    Seeds::from_env(0..200, replay).expect("seeds").check(|run| simulate(run, DATA_TYPES));
 }
 
 #[test]

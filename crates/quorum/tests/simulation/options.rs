@@ -15,10 +15,14 @@ pub(crate) const LATEST: KeyspaceId = KeyspaceId::new(1);
 pub(crate) const CARTS: KeyspaceId = KeyspaceId::new(2);
 pub(crate) const REGISTER: KeyspaceId = KeyspaceId::new(3);
 pub(crate) const CONSENSUS: KeyspaceId = KeyspaceId::new(4);
+pub(crate) const SETS: KeyspaceId = KeyspaceId::new(5);
+pub(crate) const MAPS: KeyspaceId = KeyspaceId::new(6);
+pub(crate) const COUNTERS: KeyspaceId = KeyspaceId::new(7);
 
 /// The workloads, each repeated according to its weight.
 pub(crate) const MODES: &[&str] =
     &["latest", LATEST_DELETES, "carts", "carts", CART_SESSIONS, "register", "register", "consensus"];
+pub(crate) const DATA_TYPES: &[&str] = &["sets", "maps", "counters"];
 /// Last-writer keys that are also deleted, without sessions.
 const LATEST_DELETES: &str = "latest_deletes";
 /// Causal keys that sessions read and write.
@@ -129,6 +133,9 @@ impl Options {
             "latest" | LATEST_DELETES => LATEST,
             "carts" | CART_SESSIONS => CARTS,
             "register" => REGISTER,
+            "sets" => SETS,
+            "maps" => MAPS,
+            "counters" => COUNTERS,
             _ => CONSENSUS,
         };
         // A long change puts only weak writes at risk, and a short horizon would excuse their loss.
@@ -220,6 +227,21 @@ impl Options {
         self.losses == 0 && self.horizon != HORIZON_SHORT
     }
 
+    /// The workload's keyspace, if it holds sets, maps or counters.
+    pub(crate) fn data_type(&self) -> Option<Keyspace> {
+        match self.keyspace {
+            SETS => Some(Keyspace::SET),
+            MAPS => Some(Keyspace::MAP),
+            COUNTERS => Some(Keyspace::COUNTER),
+            _ => None,
+        }
+    }
+
+    /// Whether a compaction can drop a weak update that only a removed node holds.
+    pub(crate) fn compacts_without_former_replicas(&self) -> bool {
+        self.data_type().is_some() && !self.change_every.is_zero()
+    }
+
     /// Whether a run lasts long enough for a session to report a lost version as expired.
     pub(crate) fn expires_sessions(&self) -> bool {
         self.horizon == HORIZON_SHORT
@@ -238,6 +260,7 @@ impl Options {
             (REGISTER, Keyspace::REGISTER),
             (CONSENSUS, Keyspace::CONSENSUS),
         ]);
+        config.keyspaces.extend(self.data_type().map(|keyspace| (self.keyspace, keyspace)));
         (config.repair, config.ask, config.hand_off) = (self.repair, self.ask, self.hand_off);
         config.anti_entropy =
             Some(AntiEntropy { every: self.compare_every, sums_bytes: 4096, ..AntiEntropy::default() });

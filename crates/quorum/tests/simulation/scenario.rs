@@ -21,7 +21,7 @@ use quorate_storage::Key;
 use super::clients::{Clients, Mood};
 use super::host::{Host, Task};
 use super::operator::{Board, Mistake};
-use super::options::{CARTS, CLOCK_OFFSETS, LATEST, Options};
+use super::options::{CARTS, CLOCK_OFFSETS, COUNTERS, LATEST, MAPS, Options, SETS};
 
 struct Scenario {
     world: World<Host>,
@@ -300,7 +300,7 @@ impl Scenario {
                 format!("{:?} of {:?}\n{}", lacks, lacks.map(|key| owners(&view, key)), states.join("\n"));
             return Err(Violation::new("replicas converge", detail));
         }
-        if options.keeps_all() {
+        if options.keeps_all() && !options.compacts_without_former_replicas() {
             self.clients.carts.converged = Some(self.clients.carts.moment(self.world.now()));
         }
         self.read_all()
@@ -349,7 +349,8 @@ impl Scenario {
     fn judge(&self, run: &mut Run) -> Result<(), Violation> {
         let recorder = &self.clients.recorder;
         match self.options.keyspace {
-            CARTS => self.clients.carts.check(),
+            CARTS | SETS | MAPS => self.clients.carts.check(),
+            COUNTERS => self.clients.counters.check(self.clients.carts.converged),
             LATEST if !self.options.sessions => self.clients.carts.check(),
             LATEST => {
                 let history = recorder.history();

@@ -42,10 +42,9 @@ impl MemoryStorage {
     /// # Errors
     ///
     /// Fails if the system's random number generator fails.
-    #[doc(alias = "random")]
     #[cfg(feature = "driver")]
     #[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
-    pub fn drawn() -> Result<Self, StorageError> {
+    pub fn random() -> Result<Self, StorageError> {
         let mut id = [0; 16];
         getrandom::fill(&mut id).map_err(|error| StorageError::Failed {
             doing: "generating a store ID",
@@ -53,6 +52,17 @@ impl MemoryStorage {
             outcome: quorate_core::Outcome::NotDone,
         })?;
         Ok(Self::new(StoreId::new(u128::from_le_bytes(id))))
+    }
+
+    /// The earlier name of [`random`](Self::random).
+    ///
+    /// # Errors
+    ///
+    /// As for that function.
+    #[cfg(feature = "driver")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
+    pub fn drawn() -> Result<Self, StorageError> {
+        Self::random()
     }
 
     /// The number of records.

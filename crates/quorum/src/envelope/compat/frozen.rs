@@ -8,8 +8,9 @@ use quorate_storage::io::Urgency;
 use quorate_storage::{Key, KeyspaceId};
 
 use super::{decode, encode, encode_payload, read_extension};
+use crate::crdt::DataType;
 use crate::envelope::{Envelope, Hello, List, Listed, Payload, Ping, Provenance, Version};
-use crate::keyspace::Manner;
+use crate::keyspace::{Kind, Manner};
 use crate::layout::Entry;
 use crate::message::{Ask, Body, Epoch};
 use crate::peers::{Addresses, Mark, Support};
@@ -64,7 +65,11 @@ fn each_version_of_the_hello_is_frozen() {
         wall: Some(Time::from_nanos(11)),
         secret: Some(12),
         stores: vec![13],
-        keyspaces: vec![Entry { keyspace: KeyspaceId::new(14), manner: Manner::Register, placement: 15 }],
+        keyspaces: vec![Entry {
+            keyspace: KeyspaceId::new(14),
+            kind: Kind::Plain(Manner::Register),
+            placement: 15,
+        }],
         ..short_hello()
     };
     let version_3 = Hello {
@@ -77,6 +82,15 @@ fn each_version_of_the_hello_is_frozen() {
         support: Support::Switched,
         version: Version::V4(Provenance { has_plan: false, is_configured: true }),
         ..short_hello()
+    };
+    let with_features = Hello {
+        features: Support::Ready,
+        keyspaces: vec![Entry {
+            keyspace: KeyspaceId::new(14),
+            kind: Kind::Crdt(DataType::Set),
+            placement: 15,
+        }],
+        ..version_4.clone()
     };
     let short = "00 0100000000000000 00 02000000000000000000000000000000 00 00 01 00 00 \
                  0300000000000000 00 1000000000000000 00000000 00000000";
@@ -98,6 +112,10 @@ fn each_version_of_the_hello_is_frozen() {
             (hello(short_hello()), &format!("{short} 00")),
             (hello(version_3), &format!("{short} 01 01 00 01000000 0400000000000000 05000000 01 61")),
             (hello(version_4), &format!("{short} 02 00 01 00000000 04")),
+            (
+                hello(with_features),
+                &format!("{short} 02 00 01 00000000 04 01 01000000 0e000000 05 0f00000000000000"),
+            ),
         ],
     );
 }
@@ -155,6 +173,7 @@ fn short_hello() -> Hello {
         stores: Vec::new(),
         keyspaces: Vec::new(),
         support: Support::Lacking,
+        features: Support::Lacking,
         version: Version::V2,
         addresses: Addresses::default(),
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::Handle;
+use crate::keyspace::Kind;
 use crate::operation::{Action, Change, Done};
 use crate::{KeyspaceError, KeyspaceId, Manner, Store, StoreError};
 
@@ -15,7 +16,7 @@ impl Store {
     ///
     /// Fails if the keyspace is not in [`Config::keyspaces`](crate::Config::keyspaces) or has another mode.
     pub fn consensus(&self, keyspace: KeyspaceId) -> Result<Consensus, KeyspaceError> {
-        self.handle(keyspace, Manner::Consensus).map(Consensus)
+        self.handle(keyspace, Kind::Plain(Manner::Consensus)).map(Consensus)
     }
 }
 
@@ -41,7 +42,7 @@ impl Store {
 /// An operation that has started continues if its future is dropped, so its outcome is unknown.
 #[doc(alias("CASPaxos", "Paxos", "lightweight transaction"))]
 #[derive(Clone, Debug)]
-pub struct Consensus(pub(in crate::store) Handle);
+pub struct Consensus(pub(crate) Handle);
 
 impl Consensus {
     /// Returns the register's value, if any.

@@ -1,5 +1,7 @@
 //! Chooses between the two encodings of a typed value.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use quorate_core::Schema;
 use quorate_transport::{Bincode, Codec, CodecError, SelfDescribing};
@@ -7,9 +9,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, timeout};
 
-use crate::store::StoreError;
-use crate::store::handle::Handle;
-use crate::{Error, Refusal};
+use crate::client::protocol::{Encoding, Request, Response};
+use crate::store::handle::{Backend, Handle};
+use crate::store::{Store, StoreError};
+use crate::{Error, KeyspaceId, Refusal};
 
 pub(super) const CODEC: SelfDescribing = SelfDescribing::new();
 /// `Config::value_bytes_max` sets the effective limit.
@@ -19,37 +22,57 @@ const BINCODE: Bincode = Bincode { limit: Bincode::LIMIT_MAX };
 pub(super) struct Writer {
     /// Its timeout is what remains after the wait for the encoding.
     pub(super) handle: Handle,
-    pub(super) is_self_describing: bool,
+    pub(super) encoding: Encoding,
     allows_bincode: bool,
 }
 
 impl Handle {
-    /// Waits, within the handle's timeout, until the node knows which encoding its peers read.
+    /// Finds out, within the handle's timeout, which encoding the members read. For a client, that takes a round trip.
     pub(super) async fn writer(&self, schema: Schema) -> Result<Writer, StoreError> {
-        let shared = &self.store.0;
+        let started = Instant::now();
         let allows_bincode = !schema.is_exact();
-        let known = match allows_bincode && shared.bincode_keyspaces.contains(&self.keyspace) {
-            true => Some(false),
-            false => *shared.self_describing.borrow(),
+        let encoding = match &self.backend {
+            Backend::Local(store) => store.encoding(self.keyspace, allows_bincode, self.within).await?,
+            Backend::Remote(client) => {
+                let request = Request::Encoding { kind: self.kind, keyspace: self.keyspace, allows_bincode };
+                let extract = |response| match response {
+                    Response::Encoding(encoding) => Some(encoding),
+                    _ => None,
+                };
+                client.call(&request, self.within, extract).await.map_err(|failed| failed.error)?
+            }
         };
-        if let Some(is_self_describing) = known {
-            return Ok(Writer { handle: self.clone(), is_self_describing, allows_bincode });
-        }
-        let (started, mut watch) = (Instant::now(), shared.self_describing.clone());
-        let is_self_describing =
-            match timeout(self.within.min(shared.operation_max), watch.wait_for(Option::is_some)).await {
-                Ok(Ok(known)) => *known == Some(true),
-                Ok(Err(_)) => return Err(StoreError::NotRunning),
-                Err(_) if shared.observer.receiver().borrow().is_full => return Err(Error::TooLate.into()),
-                Err(_) => return Err(Error::Refused(Refusal::Filling).into()),
-            };
-        Ok(Writer { handle: self.remaining(started), is_self_describing, allows_bincode })
+        Ok(Writer { handle: self.remaining(started), encoding, allows_bincode })
     }
+}
 
-    /// This handle, with the part of its timeout that remains.
-    pub(super) fn remaining(&self, started: Instant) -> Self {
-        let within = self.within.min(self.store.0.operation_max).saturating_sub(started.elapsed());
-        Self { within, ..self.clone() }
+impl Store {
+    /// Waits until the node knows which encoding its peers read.
+    pub(in crate::store) async fn encoding(
+        &self,
+        keyspace: KeyspaceId,
+        allows_bincode: bool,
+        within: Duration,
+    ) -> Result<Encoding, StoreError> {
+        let shared = &self.0;
+        let needs_bincode = allows_bincode && shared.bincode_keyspaces.contains(&keyspace);
+        let known = if needs_bincode { Some(false) } else { *shared.self_describing.borrow() };
+        let is_self_describing = match known {
+            Some(is_self_describing) => is_self_describing,
+            None => {
+                let mut watch = shared.self_describing.clone();
+                match timeout(within.min(shared.operation_max), watch.wait_for(Option::is_some)).await {
+                    Ok(Ok(known)) => *known == Some(true),
+                    Ok(Err(_)) => return Err(StoreError::NotRunning),
+                    Err(_) if shared.observer.receiver().borrow().is_full => {
+                        return Err(Error::TooLate.into());
+                    }
+                    Err(_) => return Err(Error::Refused(Refusal::Filling).into()),
+                }
+            }
+        };
+        let has_merge = shared.keyspaces.get(&keyspace).is_some_and(|keyspace| keyspace.merge.is_some());
+        Ok(Encoding { is_self_describing, has_merge, value_bytes_max: shared.value_bytes_max })
     }
 }
 
@@ -57,15 +80,15 @@ impl Writer {
     /// Returns bytes that decode again. A value that only bincode can store stays in bincode.
     pub(super) fn encode<T: Serialize + DeserializeOwned>(&self, value: &T) -> Result<Bytes, StoreError> {
         let bincode = || BINCODE.encode_complete(value).and_then(|bytes| checked::<T>(&BINCODE, bytes));
-        if !self.is_self_describing && !self.allows_bincode {
+        if !self.encoding.is_self_describing && !self.allows_bincode {
             return Err(Error::Invalid { field: "schema", reason: NAMES_NOT_ALLOWED }.into());
         }
-        if !self.is_self_describing {
+        if !self.encoding.is_self_describing {
             return bincode().map_err(failed);
         }
         match CODEC.encode(value).and_then(|bytes| checked::<T>(&CODEC, bytes)) {
             encoded if !self.allows_bincode => encoded.map_err(failed),
-            Ok(bytes) if bytes.len() <= self.handle.store.0.value_bytes_max => Ok(bytes),
+            Ok(bytes) if bytes.len() <= self.encoding.value_bytes_max => Ok(bytes),
             unusable => bincode().or(unusable).map_err(failed),
         }
     }

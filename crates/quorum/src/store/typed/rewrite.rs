@@ -70,7 +70,7 @@ macro_rules! rewrite {
             /// Otherwise as for a scan or a write. The timeout applies to each of them.
             pub async fn $rewrite(&self) -> Result<u64, StoreError> {
                 let writer = self.handle.0.writer(self.schema).await?;
-                if !writer.is_self_describing {
+                if !writer.encoding.is_self_describing {
                     return Err(Error::Invalid { field: "rewrite", reason: NOT_SWITCHED }.into());
                 }
                 let (mut count, mut next, mut stuck) = (0, Some(Bytes::new()), None);
@@ -146,8 +146,7 @@ impl<T: Serialize + DeserializeOwned> Typed<LastWriter, T> {
 
 impl<T: Serialize + DeserializeOwned> Typed<Causal, T> {
     async fn rewrite_key(&self, writer: &Writer, key: Bytes, old: Siblings) -> Result<bool, StoreError> {
-        let keyspace = self.handle.0.store.0.keyspaces.get(&self.handle.0.keyspace);
-        if !old.has_bincode() && keyspace.is_none_or(|keyspace| keyspace.merge.is_none()) {
+        if !old.has_bincode() && !writer.encoding.has_merge {
             return Ok(false);
         }
         let mut new: Vec<_> =

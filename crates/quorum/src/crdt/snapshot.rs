@@ -1,0 +1,169 @@
+//! What a read of a set, map or counter returns.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use bytes::{Bytes, BytesMut};
+use quorate_causality::Dot;
+use quorate_storage::error::WireError;
+use quorate_storage::internal::wire::Reader;
+
+use super::State;
+use super::state::{Compacted, Entry, generation_of};
+
+/// The members of a set, as one read has observed them. They are in byte order.
+///
+/// It remembers which additions it has seen, so removing it from the set leaves all later and concurrent additions.
+#[derive(Clone, PartialEq, Eq, Default)]
+pub struct Members(pub(super) Fields);
+
+impl Members {
+    /// Whether the set has this member.
+    pub fn contains(&self, member: impl AsRef<[u8]>) -> bool {
+        self.0.get(member).is_some()
+    }
+
+    /// Iterates over the members.
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = &Bytes> {
+        self.0.0.keys()
+    }
+
+    /// Collects the members.
+    pub fn to_vec(&self) -> Vec<Bytes> {
+        self.iter().cloned().collect()
+    }
+
+    /// The number of members.
+    pub fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Whether there is no member.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Keeps only some members, for example to remove only those from the set.
+    pub fn retain(&mut self, keep: impl FnMut(&Bytes) -> bool) {
+        self.0.retain(keep);
+    }
+
+    /// Encodes the snapshot, so that a later request or another process can remove what it shows.
+    pub fn to_bytes(&self) -> Bytes {
+        self.0.to_bytes()
+    }
+
+    /// Decodes the output of [`to_bytes`](Self::to_bytes), or the value that the sans-IO node has read.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the bytes are neither.
+    pub fn from_bytes(bytes: impl Into<Bytes>) -> Result<Self, WireError> {
+        Fields::from_bytes(bytes).map(Self)
+    }
+}
+
+impl fmt::Debug for Members {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_set().entries(self.iter()).finish()
+    }
+}
+
+/// The fields of a map, as one read has observed them. They are in byte order.
+///
+/// It remembers which writes it has seen, so removing it from the map leaves all later and concurrent writes.
+#[derive(Clone, PartialEq, Eq, Default)]
+pub struct Fields(BTreeMap<Bytes, BTreeMap<Dot, Bytes>>);
+
+impl Fields {
+    /// The value of a field. Among concurrent values, all readers choose the same arbitrary one.
+    pub fn get(&self, field: impl AsRef<[u8]>) -> Option<&Bytes> {
+        self.0.get(field.as_ref())?.values().next_back()
+    }
+
+    /// All values of a field. There are several after concurrent writes, until the next write replaces them.
+    #[doc(alias("siblings", "conflicts"))]
+    pub fn get_all(&self, field: impl AsRef<[u8]>) -> Vec<Bytes> {
+        self.0.get(field.as_ref()).into_iter().flat_map(BTreeMap::values).cloned().collect()
+    }
+
+    /// Iterates over the fields, each with the value that [`get`](Self::get) returns.
+    pub fn iter(&self) -> impl Iterator<Item = (&Bytes, &Bytes)> {
+        self.0.iter().filter_map(|(field, values)| Some((field, values.values().next_back()?)))
+    }
+
+    /// The number of fields.
+    pub fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Whether there is no field.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Keeps only some fields, for example to remove only those from the map.
+    pub fn retain(&mut self, mut keep: impl FnMut(&Bytes) -> bool) {
+        self.0.retain(|field, _| keep(field));
+    }
+
+    /// Encodes the snapshot, so that a later request or another process can remove what it shows.
+    pub fn to_bytes(&self) -> Bytes {
+        let mut state = State::default();
+        for (name, values) in &self.0 {
+            for (dot, value) in values {
+                state.entries.insert(*dot, Entry { name: name.clone(), value: value.clone() });
+            }
+        }
+        // A snapshot needs no clock. A floor above its entries makes it a valid state without one.
+        let latest = state.entries.keys().next_back();
+        state.generation = latest.map_or(0, |dot| generation_of(dot.actor()).saturating_add(1));
+        state.compacted = Compacted { floor: state.generation, ..Compacted::default() };
+        let mut out = BytesMut::new();
+        state.encode(&mut out);
+        out.freeze()
+    }
+
+    /// Decodes the output of [`to_bytes`](Self::to_bytes), or the value that the sans-IO node has read.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the bytes are neither.
+    pub fn from_bytes(bytes: impl Into<Bytes>) -> Result<Self, WireError> {
+        let mut fields = Self::default();
+        for (dot, entry) in decode(bytes.into())?.entries {
+            fields.0.entry(entry.name).or_default().insert(dot, entry.value);
+        }
+        Ok(fields)
+    }
+
+    pub(super) fn dots(&self) -> Vec<Dot> {
+        self.0.values().flat_map(BTreeMap::keys).copied().collect()
+    }
+
+    pub(super) fn dots_of(&self, field: &Bytes) -> Vec<Dot> {
+        self.0.get(field).into_iter().flat_map(BTreeMap::keys).copied().collect()
+    }
+}
+
+impl fmt::Debug for Fields {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_map().entries(self.iter()).finish()
+    }
+}
+
+/// Decodes the value that the sans-IO node has read from a counter.
+///
+/// # Errors
+///
+/// Fails if the bytes are no such value, or if the count does not fit an `i64`.
+pub fn count_from_bytes(bytes: impl Into<Bytes>) -> Result<i64, WireError> {
+    i64::try_from(decode(bytes.into())?.count()).map_err(|_| WireError::Field("count: it exceeds 64 bits"))
+}
+
+fn decode(bytes: Bytes) -> Result<State, WireError> {
+    let mut reader = Reader::new(bytes);
+    let state = State::decode(&mut reader)?;
+    reader.finish()?;
+    Ok(state)
+}

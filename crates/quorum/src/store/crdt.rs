@@ -1,0 +1,72 @@
+//! The handles for sets, maps and counters.
+
+mod counter;
+mod map;
+mod set;
+
+use bytes::Bytes;
+use quorate_storage::KeyspaceId;
+use quorate_storage::error::WireError;
+
+pub use self::counter::Counter;
+pub use self::map::Map;
+pub use self::set::Set;
+use super::handle::Handle;
+use super::{KeyspaceError, Store, StoreError};
+use crate::crdt::{DataType, Update};
+use crate::keyspace::Kind;
+use crate::operation::{Action, Done};
+
+impl Store {
+    /// Returns a handle to a keyspace of sets, by its name or ID.
+    ///
+    /// # Errors
+    ///
+    /// Fails unless the keyspace is configured as [`Keyspace::SET`](crate::Keyspace::SET).
+    pub fn set(&self, keyspace: impl Into<KeyspaceId>) -> Result<Set, KeyspaceError> {
+        self.handle(keyspace.into(), Kind::Crdt(DataType::Set)).map(Set)
+    }
+
+    /// Returns a handle to a keyspace of maps, by its name or ID.
+    ///
+    /// # Errors
+    ///
+    /// Fails unless the keyspace is configured as [`Keyspace::MAP`](crate::Keyspace::MAP).
+    pub fn map(&self, keyspace: impl Into<KeyspaceId>) -> Result<Map, KeyspaceError> {
+        self.handle(keyspace.into(), Kind::Crdt(DataType::Map)).map(Map)
+    }
+
+    /// Returns a handle to a keyspace of counters, by its name or ID.
+    ///
+    /// # Errors
+    ///
+    /// Fails unless the keyspace is configured as [`Keyspace::COUNTER`](crate::Keyspace::COUNTER).
+    pub fn counter(&self, keyspace: impl Into<KeyspaceId>) -> Result<Counter, KeyspaceError> {
+        self.handle(keyspace.into(), Kind::Crdt(DataType::Counter)).map(Counter)
+    }
+}
+
+/// Decodes the state of a key.
+type Decode<T> = fn(Bytes) -> Result<T, WireError>;
+
+impl Handle {
+    async fn read_state<T: Default>(&self, key: Bytes, decode: Decode<T>) -> Result<T, StoreError> {
+        decode_state(self.run(key, Action::Read { level: self.read }).await?, decode)
+    }
+
+    async fn update(&self, key: Bytes, update: Update) -> Result<(), StoreError> {
+        if update.is_empty() {
+            return Ok(());
+        }
+        self.run(key, update.into_action(self.write)).await.map(drop)
+    }
+}
+
+/// A key without a record has the default value.
+pub(super) fn decode_state<T: Default>(done: Done, decode: Decode<T>) -> Result<T, StoreError> {
+    match done.single() {
+        Ok(Some(state)) => decode(state).map_err(|error| StoreError::Codec(error.to_string())),
+        Ok(None) => Ok(T::default()),
+        Err(conflict) => Err(StoreError::Codec(conflict.to_string())),
+    }
+}

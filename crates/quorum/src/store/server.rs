@@ -1,0 +1,92 @@
+//! Serves the calls of [clients](crate::client).
+
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use quorate_transport::{Body, Handler, Incoming, NodeIdentity, Status, StatusCode};
+
+use super::commands::Command;
+use super::{Shared, Store};
+use crate::client::protocol::{Fault, Request, Response};
+use crate::operation::Failure;
+
+#[derive(Default)]
+pub(super) struct Server {
+    /// Weak, because the transport owns the server, and the node stops with its last handle.
+    store: OnceLock<Weak<Shared>>,
+}
+
+impl Server {
+    pub(super) fn serve(&self, store: &Store) {
+        self.store.get_or_init(|| Arc::downgrade(&store.0));
+    }
+
+    async fn respond(&self, request: Request, within: Duration) -> Result<Response, Fault> {
+        let store = Store(self.store.get().and_then(Weak::upgrade).ok_or(Fault::NotRunning)?);
+        let check =
+            |keyspace, kind| store.check(keyspace, kind).map_err(|error| Fault::Rejected(error.to_string()));
+        match request {
+            Request::Members => {
+                // The answer comes from the node's task, so a stalled node gives none.
+                let addresses = store.command(|reply| Command::Addresses { reply }).await?;
+                Ok(Response::Members {
+                    is_healthy: quorate_driver::Handle::health(&store).is_ok(),
+                    addresses,
+                })
+            }
+            Request::Operate { kind, key, action, session } => {
+                check(key.keyspace, kind)?;
+                Ok(match store.operate(key, action, session, within).await? {
+                    Ok(success) => Response::Done(success),
+                    Err(Failure { error, session }) => {
+                        Response::Failed { fault: Fault::Operation(error), session }
+                    }
+                })
+            }
+            #[cfg(feature = "scan")]
+            Request::List { kind, from, limit, level } => {
+                check(from.keyspace, kind)?;
+                let (keys, next) = store.list(from, limit as usize, level, within).await?;
+                Ok(Response::Listed { keys, next })
+            }
+            #[cfg(not(feature = "scan"))]
+            Request::List { .. } => {
+                Err(Fault::Rejected("the node was built without the `scan` feature".into()))
+            }
+            #[cfg(feature = "typed")]
+            Request::Encoding { kind, keyspace, allows_bincode } => {
+                check(keyspace, kind)?;
+                Ok(Response::Encoding(store.encoding(keyspace, allows_bincode, within).await?))
+            }
+            #[cfg(not(feature = "typed"))]
+            Request::Encoding { .. } => {
+                Err(Fault::Rejected("the node was built without the `typed` feature".into()))
+            }
+        }
+    }
+}
+
+#[async_trait]
+impl Handler for Server {
+    async fn on_call(&self, _from: NodeIdentity, call: Incoming) -> Result<Body, Status> {
+        let request = Request::decode(call.body)
+            .map_err(|error| Status::new(StatusCode::Rejected, format!("invalid request: {error}")))?;
+        // The operation ends before the call's deadline, so that the client learns why it has failed.
+        let within = call.deadline.map_or(Duration::MAX, |deadline| deadline - deadline / 10);
+        let result = if call.access >= request.access() {
+            self.respond(request, within).await
+        } else {
+            Err(Fault::Denied)
+        };
+        Ok(result.unwrap_or_else(|fault| Response::Failed { fault, session: None }).encode().into())
+    }
+
+    fn accepts_clients(&self) -> bool {
+        true
+    }
+
+    fn needs_task(&self) -> bool {
+        false
+    }
+}

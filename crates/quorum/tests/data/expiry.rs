@@ -1,0 +1,84 @@
+use quorate_quorum::Level;
+use quorate_quorum::error::{Error, StoreError};
+
+use super::*;
+
+#[tokio::test(start_paused = true)]
+async fn a_renewed_value_outlives_its_first_expiry() {
+    let cluster = Cluster::new(3).await;
+    cluster.sessions(1).put_with_ttl("renewed", "ada", 10 * SECOND).await.unwrap();
+    cluster.sessions(1).put_with_ttl("kept", "bob", 10 * SECOND).await.unwrap();
+    sleep(Duration::from_millis(9_900)).await;
+    cluster.sessions(2).put_with_ttl("renewed", "ada", 10 * SECOND).await.unwrap();
+    cluster.sessions(2).put("kept", "bob").await.unwrap();
+    sleep(9 * SECOND).await;
+    assert_eq!(cluster.sessions(3).get("renewed").await, Ok(Some("ada".into())));
+    sleep(Duration::from_millis(1_100)).await;
+    assert_eq!(cluster.sessions(3).get("renewed").await, Ok(None));
+    let page = cluster.sessions(3).scan_range(.., 10).await.unwrap();
+    assert_eq!(page.entries, [("kept".into(), "bob".into())]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unread_value_frees_its_space_also_after_a_restart() {
+    let mut cluster = Cluster::new(3).await;
+    cluster.sessions(1).put_with_ttl("ada", vec![7; 10_000], 10 * SECOND).await.unwrap();
+    for node in 1..=3 {
+        cluster.restart(node).await;
+    }
+    assert!(cluster.stored_bytes(SESSIONS) > 10_000);
+    sleep(12 * SECOND).await;
+    assert!(cluster.stored_bytes(SESSIONS) < 100);
+    sleep(2 * GRACE).await;
+    assert_eq!(cluster.stored_bytes(SESSIONS), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_that_missed_the_expiring_write_brings_no_older_value_back() {
+    let cluster = Cluster::new(3).await;
+    cluster.sessions(1).at(Level::ALL).put("ada", "old").await.unwrap();
+    cluster.network.isolate(NodeId::new(3));
+    cluster.sessions(1).put_with_ttl("ada", "new", SECOND).await.unwrap();
+    sleep(3 * GRACE).await;
+    cluster.network.mend_all();
+    assert_eq!(cluster.sessions(3).get("ada").await, Ok(None));
+    sleep(2 * GRACE).await;
+    assert_eq!(cluster.stored_bytes(SESSIONS), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_value_that_a_faster_clock_has_expired_does_not_come_back() {
+    let mut cluster = Cluster::new(3).await;
+    cluster.leads.insert(3, Duration::from_millis(400));
+    cluster.restart(3).await;
+    cluster.sessions(1).put_with_ttl("ada", "value", 10 * SECOND).await.unwrap();
+    sleep(Duration::from_millis(9_700)).await;
+    assert_eq!(cluster.sessions(1).get("ada").await, Ok(Some("value".into())));
+    assert_eq!(cluster.sessions(3).get("ada").await, Ok(None));
+    assert_eq!(cluster.sessions(1).get("ada").await, Ok(None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_wrong_clock_deletes_nothing() {
+    let mut cluster = Cluster::new(3).await;
+    for key in 0..10 {
+        cluster.sessions(1).put_with_ttl(key.to_string(), "value", 3600 * SECOND).await.unwrap();
+    }
+    cluster.leads.insert(3, 86_400 * SECOND);
+    cluster.stop(3).await;
+    cluster.start(3, Start::Join).await;
+    converge().await;
+    for key in 0..10 {
+        cluster.sessions(3).get(key.to_string()).await.unwrap();
+        assert_eq!(cluster.sessions(1).get(key.to_string()).await, Ok(Some("value".into())));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_ttl_out_of_range_is_rejected() {
+    let cluster = Cluster::new(3).await;
+    for ttl in [Duration::ZERO, Duration::MAX] {
+        let result = cluster.sessions(1).put_with_ttl("ada", "value", ttl).await;
+        assert!(matches!(result, Err(StoreError::Failed(Error::Invalid { field: "ttl", .. }))));
+    }
+}

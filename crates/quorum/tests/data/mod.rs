@@ -1,0 +1,144 @@
+//! Sets, maps, counters, values with a time to live, range scans and remote clients.
+
+#![allow(clippy::unwrap_used, reason = "a helper of a test may panic")]
+
+mod client;
+mod counters;
+mod expiry;
+mod ranges;
+mod sets;
+mod upgrade;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_core::{ClusterId, NodeId, StoreId, Time};
+use quorate_quorum::client::Client;
+use quorate_quorum::keyspace::LastWriter;
+use quorate_quorum::{Config, Keyspace, KeyspaceId, Member, Start, Store, View};
+use quorate_storage::{SimulatedStorage, Storage};
+use quorate_transport::{MemoryNetwork, Transport};
+use tokio::time::{Instant, sleep};
+
+const CARTS: KeyspaceId = KeyspaceId::from_name("carts");
+const ORDERS: KeyspaceId = KeyspaceId::from_name("orders");
+const VIEWS: KeyspaceId = KeyspaceId::from_name("views");
+const SESSIONS: KeyspaceId = KeyspaceId::from_name("sessions");
+const GRACE: Duration = Duration::from_secs(60);
+const SECOND: Duration = Duration::from_secs(1);
+
+struct Cluster {
+    network: MemoryNetwork,
+    view: View,
+    started: Instant,
+    disks: BTreeMap<u64, SimulatedStorage>,
+    stores: BTreeMap<u64, Store>,
+    /// How far each node's clock is ahead.
+    leads: BTreeMap<u64, Duration>,
+}
+
+/// A wall clock that follows Tokio's paused clock.
+struct Wall {
+    started: Instant,
+    lead: Duration,
+}
+
+impl quorate_clocks::TimeSource for Wall {
+    fn now(&self) -> Time {
+        Time::from_millis(1 << 40) + self.started.elapsed() + self.lead
+    }
+}
+
+impl Cluster {
+    fn stopped(nodes: u64) -> Self {
+        Self {
+            network: MemoryNetwork::new(ClusterId::new(1)),
+            view: View::new(3, (1..=nodes).map(NodeId::new).map(Member::new)),
+            started: Instant::now(),
+            disks: BTreeMap::new(),
+            stores: BTreeMap::new(),
+            leads: BTreeMap::new(),
+        }
+    }
+
+    async fn new(nodes: u64) -> Self {
+        let mut cluster = Self::stopped(nodes);
+        for node in 1..=nodes {
+            cluster.start(node, Start::Found).await;
+        }
+        cluster.ready().await;
+        cluster
+    }
+
+    async fn ready(&self) {
+        for store in self.stores.values() {
+            store.ready().await.unwrap();
+        }
+    }
+
+    fn config(&self, node: u64, start: Start) -> Config {
+        let mut config = Config::new(NodeId::new(node), self.view.clone());
+        config.start = start;
+        config.tombstones_after = GRACE;
+        config.hints.life = GRACE / 4;
+        config
+            .keyspace(CARTS, Keyspace::SET)
+            .keyspace(ORDERS, Keyspace::MAP)
+            .keyspace(VIEWS, Keyspace::COUNTER)
+            .keyspace(SESSIONS, Keyspace::LAST_WRITER)
+            .keyspace("notes".into(), Keyspace::CAUSAL)
+            .keyspace("flags".into(), Keyspace::REGISTER)
+            .keyspace("locks".into(), Keyspace::CONSENSUS)
+    }
+
+    async fn start(&mut self, node: u64, start: Start) {
+        let transport = Arc::new(self.network.join(NodeId::new(node)));
+        self.start_on(transport, self.config(node, start)).await;
+    }
+
+    async fn start_on(&mut self, transport: Arc<dyn Transport>, config: Config) {
+        let node = config.node.get();
+        let store_id = StoreId::new(self.started.elapsed().as_nanos() << 16 | u128::from(node));
+        let disk = self.disks.entry(node).or_insert_with(|| SimulatedStorage::new(store_id)).clone();
+        let wall = Wall { started: self.started, lead: self.leads.get(&node).copied().unwrap_or_default() };
+        let store = Store::builder(transport, disk, config).wall(wall).start().await.unwrap();
+        self.stores.insert(node, store);
+    }
+
+    async fn stop(&mut self, node: u64) {
+        self.stores.remove(&node).unwrap().shutdown().await;
+    }
+
+    async fn restart(&mut self, node: u64) {
+        self.stop(node).await;
+        self.start(node, Start::Join).await;
+        self.store(node).ready().await.unwrap();
+    }
+
+    fn store(&self, node: u64) -> &Store {
+        &self.stores[&node]
+    }
+
+    fn sessions(&self, node: u64) -> LastWriter {
+        self.store(node).last_writer(SESSIONS).unwrap()
+    }
+
+    fn client(&self, seed: &str) -> Client {
+        Client::connect(Arc::new(self.network.join(NodeId::new(100))), seed).unwrap()
+    }
+
+    /// The most bytes that any disk holds for a keyspace.
+    fn stored_bytes(&self, keyspace: KeyspaceId) -> usize {
+        let bytes = |disk: &SimulatedStorage| {
+            let records = disk.scan(keyspace, &[], usize::MAX).unwrap().records;
+            records.iter().map(|(_, record)| record.len()).sum()
+        };
+        self.disks.values().map(bytes).max().unwrap()
+    }
+}
+
+/// Waits for anti-entropy.
+async fn converge() {
+    sleep(25 * SECOND).await;
+}
