@@ -132,7 +132,6 @@ impl Keyspace {
     #[doc(alias = "OR-map")]
     pub const MAP: Self = Self::merged(DataType::Map.marker());
     /// A keyspace in which each key holds a [counter](crate::crdt).
-    #[doc(alias = "PN-counter")]
     pub const COUNTER: Self = Self::merged(DataType::Counter.marker());
 
     /// A causal keyspace whose siblings are combined by `merge`. For serde values, use `merged_as`.

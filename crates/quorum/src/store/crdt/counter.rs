@@ -24,7 +24,6 @@ use crate::store::handle::Handle;
 /// # Cancel safety
 ///
 /// An increment that has started continues if its future is dropped, so its outcome is unknown.
-#[doc(alias = "PN-counter")]
 #[derive(Clone, Debug)]
 pub struct Counter(pub(crate) Handle);
 
