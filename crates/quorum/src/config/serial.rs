@@ -45,6 +45,7 @@ macro_rules! optional_fields {
 
 optional_fields! {
     start: Start,
+    #[serde(deserialize_with = "keyspaces::deserialize")]
     keyspaces: BTreeMap<KeyspaceId, Keyspace>,
     repair: Repair,
     hand_off: HandOff,
@@ -67,6 +68,60 @@ optional_fields! {
     tombstones_after: Duration,
     fill_bytes_per_second: u64,
     fill_bytes_max: u32,
+}
+
+/// Accepts a keyspace's name in place of its ID.
+mod keyspaces {
+    use std::fmt;
+
+    use serde::de::{Error, Visitor};
+
+    use super::{BTreeMap, Deserialize, Deserializer, Keyspace, KeyspaceId};
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Option<BTreeMap<KeyspaceId, Keyspace>>, D::Error> {
+        let keyspaces: Option<BTreeMap<IdOrName, Keyspace>> = Option::deserialize(deserializer)?;
+        Ok(keyspaces.map(|keyspaces| keyspaces.into_iter().map(|(id, keyspace)| (id.0, keyspace)).collect()))
+    }
+
+    #[derive(PartialEq, Eq, PartialOrd, Ord)]
+    struct IdOrName(KeyspaceId);
+
+    impl<'de> Deserialize<'de> for IdOrName {
+        fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+            if deserializer.is_human_readable() {
+                return deserializer.deserialize_any(IdOrNameVisitor).map(Self);
+            }
+            KeyspaceId::deserialize(deserializer).map(Self)
+        }
+    }
+
+    struct IdOrNameVisitor;
+
+    impl Visitor<'_> for IdOrNameVisitor {
+        type Value = KeyspaceId;
+
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("a keyspace's name or 32-bit ID")
+        }
+
+        fn visit_u64<E: Error>(self, id: u64) -> Result<KeyspaceId, E> {
+            u32::try_from(id).map(KeyspaceId::new).map_err(|_| E::custom("a keyspace ID must fit 32 bits"))
+        }
+
+        fn visit_i64<E: Error>(self, id: i64) -> Result<KeyspaceId, E> {
+            self.visit_u64(u64::try_from(id).unwrap_or(u64::MAX))
+        }
+
+        /// The keys of a JSON or TOML map are text, so digits are an ID.
+        fn visit_str<E: Error>(self, text: &str) -> Result<KeyspaceId, E> {
+            match text.parse() {
+                Ok(id) => self.visit_i64(id),
+                Err(_) => Ok(KeyspaceId::from_name(text)),
+            }
+        }
+    }
 }
 
 /// Tells a null, which turns anti-entropy off, from a missing field.

@@ -92,9 +92,11 @@ fn the_id_of_a_name_is_frozen() {
 }
 
 #[test]
-fn a_config_file_names_data_types() {
-    for name in [r#""set""#, r#""map""#, r#""counter""#] {
-        let keyspace: Keyspace = serde_json::from_str(name).unwrap();
-        assert_eq!(serde_json::to_string(&keyspace).unwrap(), name);
+fn a_config_file_names_keyspaces_and_data_types() {
+    let mut file = serde_json::to_value(Config::for_node(1)).unwrap();
+    file["keyspaces"] = serde_json::json!({ "carts": "set", "orders": "map", "7": "counter" });
+    let config: Config = serde_json::from_str(&file.to_string()).unwrap();
+    for (id, name) in [(CARTS, "set"), (ORDERS, "map"), (KeyspaceId::new(7), "counter")] {
+        assert_eq!(serde_json::to_value(config.keyspaces[&id]).unwrap(), name);
     }
 }
