@@ -183,7 +183,7 @@ pub(crate) const STATE_LOSSES: StateName = StateName(13);
 pub(crate) const STATE_ADDRESSES: StateName = StateName(14);
 /// The keys that may have lost their latest write.
 pub(crate) const STATE_LOST: StateName = StateName(17);
-/// One byte, which is 1 from when the node finds a cluster behind its seed until a view lists it.
+/// One byte, which is 1 from when the node finds a cluster behind its seed until it is a member or is removed.
 pub(crate) const STATE_JOINING: StateName = StateName(18);
 /// Present once all members were known to read record format 2.
 pub(crate) const STATE_FEATURES: StateName = StateName(19);

@@ -71,6 +71,8 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+#[cfg(all(feature = "backup", feature = "procedures"))]
+pub mod admin;
 #[cfg(feature = "driver")]
 pub mod client;
 pub mod config;

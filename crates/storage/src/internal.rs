@@ -20,5 +20,11 @@ pub mod wire;
 #[cfg(feature = "backup")]
 pub use crate::backup::source::{HintSource, Source};
 
+/// Creates private files with durable names.
+#[cfg(feature = "backup")]
+pub mod file {
+    pub use crate::storage::file::{private, sync_name};
+}
+
 /// The `tracing` target of all replication styles, so that one log filter serves whichever crate a program uses.
 pub const LOG_TARGET: &str = "quorate_replication";

@@ -29,9 +29,9 @@ pub enum Procedure {
 /// ```
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct MemberChange {
-    pub(super) added: Vec<NewMember>,
-    pub(super) removed: Vec<NodeId>,
-    pub(super) lost: Vec<NodeId>,
+    pub(crate) added: Vec<NewMember>,
+    pub(crate) removed: Vec<NodeId>,
+    pub(crate) lost: Vec<NodeId>,
     pub(crate) replicas: Option<u8>,
 }
 
@@ -112,8 +112,8 @@ impl MemberChange {
 /// has other zones.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct NewMember {
-    node: NodeId,
-    location: Option<Member>,
+    pub(crate) node: NodeId,
+    pub(crate) location: Option<Member>,
 }
 
 impl From<Member> for NewMember {

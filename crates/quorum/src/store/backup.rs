@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use quorate_storage::Tenant;
 use quorate_storage::backup::BackupError;
+use quorate_storage::{KeyspaceId, Tenant};
 
 use super::{Shared, Store};
 use crate::hints::stored::HINTS;
@@ -42,8 +42,20 @@ impl Store {
     /// Fails if the file exists or cannot be written, another backup is running, or the node stops.
     #[doc(alias = "snapshot")]
     pub async fn backup(&self, path: impl AsRef<Path>) -> Result<(), BackupError> {
+        self.0.source.backup(Tenant::Quorums, self.backed_up_keyspaces(), is_caught_up, path.as_ref()).await
+    }
+
+    /// Writes the bytes of a backup file to `writer`, on a thread that may block.
+    #[cfg(feature = "procedures")]
+    pub(crate) fn stream_backup(
+        &self,
+        writer: impl std::io::Write + Send + 'static,
+    ) -> tokio::task::JoinHandle<Result<(), BackupError>> {
+        self.0.source.stream(Tenant::Quorums, self.backed_up_keyspaces(), is_caught_up, writer)
+    }
+
+    fn backed_up_keyspaces(&self) -> Vec<KeyspaceId> {
         let Shared { source, keyspaces, .. } = &*self.0;
-        let keyspaces = keyspaces.keys().copied().chain(source.hints.is_none().then_some(HINTS)).collect();
-        source.backup(Tenant::Quorums, keyspaces, is_caught_up, path.as_ref()).await
+        keyspaces.keys().copied().chain(source.hints.is_none().then_some(HINTS)).collect()
     }
 }

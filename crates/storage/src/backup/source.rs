@@ -1,7 +1,6 @@
 //! Copies a running node's storage.
 
-use std::fs::File;
-use std::io::BufWriter;
+use std::io::{self, BufWriter};
 use std::panic::RefUnwindSafe;
 use std::path::Path;
 use std::sync::Arc;
@@ -11,6 +10,7 @@ use bytes::Bytes;
 use quorate_causality::{TimeSource, WallSource};
 use quorate_core::StoreId;
 use quorate_transport::NodeIdentity;
+use tokio::task::JoinHandle;
 
 use super::file::BackupWriter;
 use super::info::Description;
@@ -61,6 +61,21 @@ impl Source {
         let task = tokio::task::spawn_blocking(move || Backup::start(source)?.save(&contents, &path));
         task.await.unwrap_or(Err(BackupError::NotRunning))
     }
+
+    /// Writes the same bytes to `writer`, on a thread that may block.
+    pub fn stream(
+        &self,
+        style: Tenant,
+        keyspaces: Vec<KeyspaceId>,
+        is_caught_up: impl Fn(&Recovered) -> bool + Send + 'static,
+        writer: impl io::Write + Send + 'static,
+    ) -> JoinHandle<Result<(), BackupError>> {
+        let contents = Contents { style, keyspaces, is_caught_up: Box::new(is_caught_up) };
+        let source = self.clone();
+        tokio::task::spawn_blocking(move || {
+            Backup::start(source)?.copy(&contents, writer, Path::new("(download)"))
+        })
+    }
 }
 
 /// A backup in progress. The storage keeps a journal until this is dropped.
@@ -85,7 +100,7 @@ impl Backup {
         let failed = BackupError::file(path);
         let file = private().create_new(true).open(path).map_err(&failed)?;
         let sync = |()| file.sync_all().and_then(|()| sync_name(path)).map_err(&failed);
-        let saved = self.copy(contents, &file, path).and_then(sync);
+        let saved = self.copy(contents, BufWriter::new(&file), path).and_then(sync);
         if saved.is_err() {
             // Best effort: `restore` rejects an incomplete file.
             let _ = std::fs::remove_file(path);
@@ -93,9 +108,9 @@ impl Backup {
         saved
     }
 
-    fn copy(&self, contents: &Contents, file: &File, path: &Path) -> Result<(), BackupError> {
+    fn copy(&self, contents: &Contents, file: impl io::Write, path: &Path) -> Result<(), BackupError> {
         let failed = BackupError::file(path);
-        let mut writer = BackupWriter::new(BufWriter::new(file), self.store).map_err(&failed)?;
+        let mut writer = BackupWriter::new(file, self.store).map_err(&failed)?;
         for &keyspace in &contents.keyspaces {
             let mut next = Some(Bytes::new());
             while let Some(from) = next {

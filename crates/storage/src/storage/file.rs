@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 
 /// Options for a writable file. On Unix, only its owner can read a new one.
-pub(crate) fn private() -> OpenOptions {
+pub fn private() -> OpenOptions {
     let mut options = File::options();
     options.write(true);
     #[cfg(unix)]
@@ -14,7 +14,7 @@ pub(crate) fn private() -> OpenOptions {
 }
 
 /// Syncs the directory that holds a file, unless it cannot be read or its file system has no such operation.
-pub(crate) fn sync_name(path: &Path) -> io::Result<()> {
+pub fn sync_name(path: &Path) -> io::Result<()> {
     let path = path.canonicalize()?;
     let mut options = File::options();
     // A directory opens only with `FILE_FLAG_BACKUP_SEMANTICS`, and a sync needs `FILE_ADD_SUBDIRECTORY`.
