@@ -32,7 +32,7 @@ use crate::handshake::{Class, Hello, Serials, within};
 use crate::inbound::Services;
 use crate::link::Link;
 use crate::parked::Parked;
-use crate::peer::{Location, Peer};
+use crate::peer::{Attempt, Location, Peer};
 use crate::status::Reporter;
 use crate::{Connector, EndpointConfig, Stream};
 
@@ -375,6 +375,15 @@ impl Transport for Endpoint {
     /// for up to twice [`refused_retry`](EndpointConfig::refused_retry) after the last one.
     fn duplicate_nodes(&self) -> Vec<NodeId> {
         self.shared.boots.duplicates(2 * self.shared.config.refused_retry)
+    }
+
+    /// Why the latest attempt to connect has failed, while the peer is not connected.
+    fn last_error(&self, peer: NodeId) -> Option<String> {
+        match &*self.shared.peer(peer)?.attempt.borrow() {
+            Attempt::Refused(refusal) => Some(refusal.to_string()),
+            Attempt::Failed(cause) => Some(cause.clone()),
+            Attempt::Pending | Attempt::Up(_) => None,
+        }
     }
 
     fn check_peer_address(&self, address: &str) -> Result<(), AddressError> {

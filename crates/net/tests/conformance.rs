@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_core::{ClusterId, NodeId};
 use quorate_net::{Builder, Endpoint, EndpointConfig};
-use quorate_transport::conformance::CaseOutcome;
+use quorate_transport::conformance::{CaseOutcome, Revision};
 use quorate_transport::{Transport, conformance};
 
 /// The connection type of a cluster.
@@ -131,7 +131,7 @@ const CALLS_MAX: usize = 32;
 
 /// Each cluster gets its own network, so that they share nothing.
 async fn kept(road: impl Fn() -> Road) {
-    let report = conformance::run(|count| Endpoints::start(road(), count)).await;
+    let report = conformance::run_revision(Revision::V2, |count| Endpoints::start(road(), count)).await;
     println!("{report}");
     report.assert_kept();
     // The kit skips this clause for a transport without events, so check that it ran.

@@ -386,3 +386,18 @@ async fn a_dial_replaces_a_suspended_peer_that_is_connected_to_another_process()
     one.dial("two").await.unwrap();
     assert_answers(&one, TWO).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_last_error_says_why_a_peer_is_not_connected() {
+    let lines = Lines::default();
+    let one = start(builder(ONE), &lines, "one");
+    let other = start(Endpoint::builder(ClusterId::new(9), TWO), &lines, "other");
+    one.set_peer_address(TWO, "other").unwrap();
+    sleep(Duration::from_secs(1)).await;
+    assert!(one.last_error(TWO).unwrap().contains("different cluster"));
+
+    drop(other);
+    let _two = start(builder(TWO), &lines, "two");
+    one.dial("two").await.unwrap();
+    assert_eq!(one.last_error(TWO), None);
+}

@@ -21,7 +21,10 @@ type Cause = Box<dyn StdError + Send + Sync>;
 #[non_exhaustive]
 pub enum AddressError {
     /// The transport does not use addresses.
-    #[error("address not used: this transport does not support peer addresses")]
+    #[error(
+        "address not used: this transport does not support peer addresses; implement `Transport::dial` and \
+         `set_peer_address`, or `wrapped` in a wrapper"
+    )]
     Unsupported,
     /// The address is malformed. Retrying does not help.
     #[error("invalid address {address:?}: {cause}")]

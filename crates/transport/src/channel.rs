@@ -1,26 +1,27 @@
 //! A [`Transport`] over any message channel between processes, such as a broker or a message bus.
 //!
-//! Implement [`Sender`] and [`Receiver`], which move opaque frames. [`ChannelTransport`] adds call IDs, deadlines,
-//! cancellation, fragmentation, lane priority, bounded queues, flow control and failure detection.
+//! Implement [`Publisher`] and [`Receiver`], which move opaque frames. [`ChannelTransport`] adds call IDs, deadlines,
+//! cancellation, batching, fragmentation, lane priority, bounded queues, flow control and failure detection.
 //!
 //! ```
-//! use std::collections::BTreeMap;
+//! use std::{collections::BTreeMap, error::Error};
 //! use bytes::Bytes;
-//! use quorate_transport::channel::{ChannelTransport, Config, Receiver, Sender};
+//! use quorate_transport::channel::{ChannelTransport, Config, Publisher, Receiver};
 //! use quorate_transport::{ClusterId, NodeId, Transport};
 //! use tokio::sync::mpsc;
 //!
-//! struct Publisher(BTreeMap<NodeId, mpsc::Sender<Bytes>>);
+//! #[derive(Clone, Default)]
+//! struct Topics(BTreeMap<&'static str, mpsc::Sender<Bytes>>);
 //! struct Subscription(mpsc::Receiver<Bytes>);
 //!
 //! #[async_trait::async_trait]
-//! impl Sender for Publisher {
-//!     async fn send(
+//! impl Publisher for Topics {
+//!     async fn publish(
 //!         &self,
-//!         to: NodeId,
+//!         address: &str,
 //!         frame: Bytes,
-//!     ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
-//!         Ok(self.0.get(&to).ok_or("no such node")?.send(frame).await?)
+//!     ) -> Result<(), Box<dyn Error + Send + Sync>> {
+//!         Ok(self.0.get(address).ok_or("no such topic")?.send(frame).await?)
 //!     }
 //! }
 //!
@@ -32,16 +33,17 @@
 //! }
 //!
 //! # #[tokio::main(flavor = "current_thread")]
-//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! let (a, b) = (NodeId::new(1), NodeId::new(2));
-//! let ((to_a, at_a), (to_b, at_b)) = (mpsc::channel(64), mpsc::channel(64));
-//! let topics = BTreeMap::from([(a, to_a), (b, to_b)]);
-//! let start = |node, inbox| {
-//!     let config = Config::new(ClusterId::new(1), node).peers([a, b]);
-//!     ChannelTransport::start(config, Publisher(topics.clone()), Subscription(inbox))
+//! # async fn main() -> Result<(), Box<dyn Error>> {
+//! let (to_a, at_a) = mpsc::channel(64);
+//! let (to_b, at_b) = mpsc::channel(64);
+//! let topics = Topics(BTreeMap::from([("a", to_a), ("b", to_b)]));
+//! let start = |address, node, frames| {
+//!     let config = Config::new(ClusterId::new(1), NodeId::new(node));
+//!     ChannelTransport::start_at(address, config, topics.clone(), Subscription(frames))
 //! };
-//! let (one, _two) = (start(a, at_a)?, start(b, at_b)?);
-//! assert_eq!(one.dial("channel:2").await?, b);
+//! let one = start("a", 1, at_a)?;
+//! let _two = start("b", 2, at_b)?;
+//! assert_eq!(one.dial("b").await?, NodeId::new(2));
 //! # Ok(()) }
 //! ```
 //!
@@ -54,23 +56,51 @@
 //!
 //! # Addresses
 //!
-//! The channel routes by node ID, so [`set_peer_address`](Transport::set_peer_address) adds a peer whatever the address.
-//! Node 7 advertises `channel:7`, which [`dial`](Transport::dial) accepts. A node of the same cluster that connects
-//! without being listed is a peer for as long as it answers.
+//! All nodes and clients of a cluster must route in the same one of two ways.
+//!
+//! | The channel routes by | Implement | Start with | A node's address | Suits |
+//! |---|---|---|---|---|
+//! | address | [`Publisher`] | [`ChannelTransport::start_at`] | any text, such as a topic or a URL | all uses, including `Cluster` |
+//! | node ID | [`Sender`] | [`ChannelTransport::start`] | `channel:7` for node 7 | node IDs that are known in advance |
+//!
+//! [`dial`](Transport::dial) and seeds take those addresses. A channel that routes by node ID ignores the address in
+//! [`set_peer_address`](Transport::set_peer_address), and adds the peer. A node of the same cluster that connects without
+//! being listed is a peer for as long as it answers.
+//!
+//! # Clients
+//!
+//! Each sender is a member, unless [`Receiver::access`] gives its frames a lower level. Such a sender is a client:
+//!
+//! - A client reaches only the handlers that [accept clients](Handler::accepts_clients), which see its level.
+//! - A client gets the responses to its calls. It cannot be sent messages or requests, and causes no [`PeerEvents`].
+//! - A client needs a node ID of its own, and must not be listed as a peer. If two senders claim one ID, the frames with
+//!   the lower level are dropped. Two clients of the same level can pose as each other.
+//!
+//! The channel must also keep clients from reading the members' frames.
 //!
 //! # Cost
 //!
-//! Each frame has up to 108 bytes of headers, and its payload is copied once. A fragmented body is copied again on
-//! arrival. Each node pings each peer six times per [`Config::loss_timeout`], and stops sending to it while 1 MiB is unacknowledged.
+//! Messages that are queued while a frame is being sent share the next frame, so a slow send limits the bytes per second
+//! and not the messages. Urgent lanes fill a frame first, but each waiting lane goes first in at least one frame of five.
+//! A peer that runs release 0.1.3 gets one message per frame.
+//!
+//! A frame has a header of 78 bytes, and up to 34 more for each message. A return address adds its length plus 3 bytes.
+//! The payload is copied once, or twice with a return address. A fragmented body is copied again on arrival. Each node pings
+//! each peer six times per [`Config::loss_timeout`], and stops sending to it while 1 MiB is unacknowledged.
 
 mod config;
 mod connection;
+mod dial;
+mod envelope;
 mod frame;
+mod medium;
 mod node;
 mod outbox;
 mod peer;
+mod reader;
+mod suspended;
+mod turns;
 
-use std::error::Error;
 use std::fmt;
 use std::sync::Arc;
 
@@ -79,37 +109,18 @@ use bytes::Bytes;
 use quorate_core::{BootId, NodeId};
 use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
-use tokio::time::{timeout, timeout_at};
+use tokio::time::timeout_at;
 
 pub use self::config::{Config, StartError};
+use self::medium::{Mailbox, Route};
+pub use self::medium::{Publisher, Receiver, Sender};
 use self::node::Node;
 use crate::{
-    AddressError, CallError, Handler, Message, NodeIdentity, PeerEvent, PeerEvents, ProtocolId, Reason,
-    Refusal, RegisterError, Registration, SendError, Transport,
+    AddressError, CallError, Handler, Message, NodeIdentity, PeerEvents, ProtocolId, Reason, RegisterError,
+    Registration, SendError, Transport,
 };
 
-/// The sending half of a message channel.
-#[async_trait]
-pub trait Sender: Send + Sync + 'static {
-    /// Sends a frame to the [`Receiver`] of a node. It may wait for room, and may succeed if the node is not running.
-    ///
-    /// Frames for one node are sent one at a time. The future is dropped if it outlasts [`Config::loss_timeout`].
-    ///
-    /// # Errors
-    ///
-    /// An error is logged and ends the connection to that node. The transport keeps trying to reconnect.
-    async fn send(&self, to: NodeId, frame: Bytes) -> Result<(), Box<dyn Error + Send + Sync>>;
-}
-
-/// The receiving half of a message channel.
-#[async_trait]
-pub trait Receiver: Send + 'static {
-    /// Waits for the next frame for this node. `None` closes the transport permanently, so wait through a temporary outage.
-    /// The future is dropped only when the transport is.
-    async fn receive(&mut self) -> Option<Bytes>;
-}
-
-/// A [`Transport`] over a [`Sender`] and a [`Receiver`]. See the [module](self) for an example.
+/// A [`Transport`] over a message channel. See the [module](self) for an example.
 ///
 /// Dropping it stops its tasks and discards queued messages. Peers notice after [`Config::loss_timeout`].
 #[doc(alias("broker", "NATS", "message bus"))]
@@ -119,7 +130,33 @@ pub struct ChannelTransport {
 }
 
 impl ChannelTransport {
-    /// Starts the transport. Messages wait in their queues while the first connection to a peer is made.
+    /// Starts the transport on a channel that routes by address. `receiver` gets the frames that are published to `address`.
+    ///
+    /// The address is this node's [`advertised_address`](Transport::advertised_address). No other running process may have
+    /// it, but a node with a new ID may take it over. Add peers with [`dial`](Transport::dial) or
+    /// [`set_peer_address`](Transport::set_peer_address), as a seed does.
+    ///
+    /// # Errors
+    ///
+    /// As for [`start`](Self::start). Also [`StartError::Config`] if [`Config::peers`](field@Config::peers) is not empty, if
+    /// [`Config::frame_bytes_max`] is below 1,024, or unless the address has 1 to 255 bytes and no control characters.
+    ///
+    /// # Panics
+    ///
+    /// If called outside a Tokio runtime.
+    pub fn start_at(
+        address: &str,
+        config: Config,
+        publisher: impl Publisher,
+        receiver: impl Receiver,
+    ) -> Result<Self, StartError> {
+        config.validate_at(address)?;
+        let mailbox = Mailbox { address: address.into(), publisher: Box::new(publisher) };
+        Self::start_on(Route::ByAddress(mailbox), config, receiver)
+    }
+
+    /// Starts the transport on a channel that routes by node ID. Messages wait in their queues while the first connection
+    /// to a peer is made.
     ///
     /// # Errors
     ///
@@ -129,10 +166,17 @@ impl ChannelTransport {
     ///
     /// If called outside a Tokio runtime.
     pub fn start(config: Config, sender: impl Sender, receiver: impl Receiver) -> Result<Self, StartError> {
+        Self::start_on(Route::ById(Box::new(sender)), config, receiver)
+    }
+
+    fn start_on(route: Route, config: Config, receiver: impl Receiver) -> Result<Self, StartError> {
         config.validate()?;
-        let boot = config.boot.map_or_else(|| getrandom::u64().map(BootId::new), Ok);
-        let node = Node::new(config, boot.map_err(|error| StartError::Random(error.to_string()))?, sender);
-        let task = tokio::spawn(node.clone().run(receiver)).abort_handle();
+        let boot = match config.boot {
+            Some(boot) => boot,
+            None => BootId::new(getrandom::u64().map_err(|error| StartError::Random(error.to_string()))?),
+        };
+        let node = Node::new(config, boot, route);
+        let task = tokio::spawn(reader::run(node.clone(), receiver)).abort_handle();
         Ok(Self { node, task })
     }
 }
@@ -183,11 +227,27 @@ impl Transport for ChannelTransport {
     }
 
     fn advertised_address(&self) -> Option<String> {
-        Some(format!("{SCHEME}{}", self.local().node))
+        Some(match &self.node.route {
+            Route::ById(_) => dial::address_of(self.local().node),
+            Route::ByAddress(mailbox) => mailbox.address.to_string(),
+        })
     }
 
-    fn set_peer_address(&self, peer: NodeId, _address: &str) -> Result<(), AddressError> {
-        self.node.add(peer, peer::Kept::Always)
+    fn set_peer_address(&self, peer: NodeId, address: &str) -> Result<(), AddressError> {
+        self.node.add(peer, address, peer::Kept::Always)
+    }
+
+    fn check_peer_address(&self, address: &str) -> Result<(), AddressError> {
+        self.node.check_address(address)
+    }
+
+    fn has_peer_address(&self, peer: NodeId) -> bool {
+        self.node.has_address(peer)
+    }
+
+    /// The latest error of the [`Publisher`] or [`Sender`], with the size of the frame.
+    fn last_error(&self, peer: NodeId) -> Option<String> {
+        self.node.with_peer(peer, |peer| peer.last_error.clone())?
     }
 
     fn remove_peer_address(&self, peer: NodeId) {
@@ -199,20 +259,9 @@ impl Transport for ChannelTransport {
         true
     }
 
+    /// It takes at most [`Config::loss_timeout`], or twice that on a channel that routes by address.
     async fn dial(&self, address: &str) -> Result<NodeId, AddressError> {
-        let node = address.trim().strip_prefix(SCHEME).and_then(|id| id.parse().ok()).map(NodeId::new);
-        let node = node.ok_or_else(|| AddressError::invalid(address, format!("expected {SCHEME}NODE_ID")))?;
-        if node == self.local().node {
-            return Err(AddressError::refused(address, Refusal::Itself));
-        }
-        self.node.add(node, peer::Kept::WhileReachable)?;
-        let (mut events, limit) = (self.events(), self.node.context.config.loss_timeout);
-        let connected = async {
-            while !matches!(events.next().await, Some(PeerEvent::Up { peer }) if peer.node == node) {}
-        };
-        let silent = |_| AddressError::unreachable(address, format!("no answer within {limit:?}"));
-        timeout(limit, connected).await.map_err(silent)?;
-        self.node.add(node, peer::Kept::Always).map(|()| node)
+        dial::dial(&self.node, address).await
     }
 }
 
@@ -248,5 +297,3 @@ impl Drop for Call<'_> {
         self.cancel();
     }
 }
-
-const SCHEME: &str = "channel:";

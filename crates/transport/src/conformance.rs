@@ -4,14 +4,15 @@
 //!
 //! ```
 //! use std::sync::Arc;
-//! use quorate_transport::{ClusterId, MemoryNetwork, NodeId, Transport, conformance};
+//! use quorate_transport::conformance::{self, Revision};
+//! use quorate_transport::{ClusterId, MemoryNetwork, NodeId, Transport};
 //!
 //! fn start(network: &MemoryNetwork, index: usize) -> Arc<dyn Transport> {
 //!     Arc::new(network.join(NodeId::new(index as u64 + 1)))
 //! }
 //!
 //! # tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(async {
-//! let report = conformance::run(|count| async move {
+//! let report = conformance::run_revision(Revision::V2, |count| async move {
 //!     let network = MemoryNetwork::new(ClusterId::new(1));
 //!     conformance::Members::start(count, move |index| start(&network, index))
 //! });
@@ -19,13 +20,19 @@
 //! # });
 //! ```
 //!
+//! A [`Revision`] gains no cases in later releases, so an upgrade does not fail a transport that has passed. From revision 2,
+//! the [`Report`] also says whether the transport can carry each [`Workload`], and why not.
+//!
 //! # Limits
 //!
 //! - The partition cases run only if the fixture implements [`Cluster::partition`]. Partitions cut both directions.
 //! - A lost peer must be detected within [`Cluster::loss_detection`], which is 5 s by default.
 //! - The kit sees a queue's byte limit from outside. The limit must be under 1 GiB, and low enough that the largest
 //!   bodies reach it before the message limit. A queue of the largest bodies that holds at most 16 MiB always passes.
+//! - Clause 23 is broken if a burst of 512 small messages takes longer than both 2 s and ten round trips, three times in a row.
+//! - The kit tests the contract, and does not run the protocols. Raft's timeouts must still suit the network's round trip.
 
+mod addresses;
 mod bodies;
 mod calls;
 mod delivery;
@@ -39,6 +46,9 @@ mod partitions;
 mod queues;
 mod report;
 mod steps;
+mod throughput;
+mod tracked;
+mod workload;
 
 use std::fmt;
 use std::future::Future;
@@ -52,6 +62,8 @@ use crate::Transport;
 
 pub use self::members::Members;
 pub use self::report::{CaseOutcome, Report, clause};
+use self::tracked::Tracked;
+pub use self::workload::{CannotCarry, Workload};
 
 /// A test fixture: several nodes that are peers of each other. Dropping it must stop them.
 ///
@@ -101,28 +113,48 @@ pub trait Cluster: Send + Sync {
     }
 }
 
-/// Runs all cases, each on a new cluster.
+/// A fixed set of cases. Each revision includes those before it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+#[non_exhaustive]
+pub enum Revision {
+    /// Clauses 1 to 20, which need only the required methods of [`Transport`].
+    V1,
+    /// Adds addresses, `dial` and throughput, which are clauses 21 to 23.
+    V2,
+}
+
+/// Runs the cases of a revision, each on a new cluster.
 ///
 /// `start` receives the number of nodes to create. A case fails after 60 s of Tokio time, or later if
 /// [`Cluster::loss_detection`] exceeds its default. The runtime needs its timer enabled and may be single-threaded.
 /// For in-process transports, Tokio's paused clock removes the waits.
+pub async fn run_revision<S, F, C>(revision: Revision, start: S) -> Report
+where
+    S: Fn(usize) -> F,
+    F: Future<Output = C>,
+    C: Cluster + 'static,
+{
+    run_if(|case| case.revision <= revision, start).await
+}
+
+/// Runs [`Revision::V1`], as [`run_revision`] does. That revision does not show whether a transport can carry a cluster.
 pub async fn run<S, F, C>(start: S) -> Report
 where
     S: Fn(usize) -> F,
     F: Future<Output = C>,
     C: Cluster + 'static,
 {
-    run_if(|_| true, start).await
+    run_revision(Revision::V1, start).await
 }
 
-/// Runs the cases whose name contains `part`.
+/// Runs the cases of [`Revision::V1`] whose name contains `part`.
 pub async fn run_some<S, F, C>(part: &str, start: S) -> Report
 where
     S: Fn(usize) -> F,
     F: Future<Output = C>,
     C: Cluster + 'static,
 {
-    run_if(|case| case.name.contains(part), start).await
+    run_if(|case| case.revision == Revision::V1 && case.name.contains(part), start).await
 }
 
 /// Runs the cases of one clause of the contract.
@@ -177,25 +209,44 @@ impl From<&str> for Stop {
 }
 
 struct Case {
+    revision: Revision,
     clause: u8,
     name: &'static str,
     body: fn(&mut dyn Cluster) -> Running<'_>,
 }
 
 impl Case {
-    async fn run(self, mut cluster: Box<dyn Cluster>) -> Option<CaseOutcome> {
+    async fn run(self, cluster: Box<dyn Cluster>) -> Option<CaseOutcome> {
+        let mut cluster = Tracked::new(cluster);
         let slower = cluster.loss_detection().saturating_sub(steps::HANG);
         let limit = CASE_MAX.saturating_add(slower.saturating_mul(LOSSES_MAX));
-        let verdict = tokio::time::timeout(limit, (self.body)(&mut *cluster)).await;
+        let verdict = tokio::time::timeout(limit, (self.body)(&mut cluster)).await;
         let verdict = verdict.unwrap_or_else(|_| Err(format!("timed out after {limit:?}").into()));
         let (breach, not_applicable) = match verdict {
             Ok(()) => (None, None),
-            Err(Stop::Broken(how)) => (Some(how), None),
+            Err(Stop::Broken(how)) => (Some(describe(&how, &cluster)), None),
             Err(Stop::NotApplicable(why)) => (None, Some(why)),
             Err(Stop::NoPartitions) => return None,
         };
         Some(CaseOutcome { clause: self.clause, name: self.name, breach, not_applicable })
     }
+}
+
+/// Makes one short line of a breach, with the transport's own error if it has one.
+fn describe(breach: &str, cluster: &Tracked) -> String {
+    match cluster.last_error() {
+        Some(error) => format!("{}; {}", shorten(breach), shorten(&error)),
+        None => shorten(breach),
+    }
+}
+
+/// An unexpected result can hold a body of megabytes.
+fn shorten(text: &str) -> String {
+    let mut short: String = text.chars().take(BREACH_CHARS_MAX).collect();
+    if short.len() < text.len() {
+        short.push_str("...");
+    }
+    short.replace('\n', " ")
 }
 
 fn all() -> Vec<Case> {
@@ -209,16 +260,26 @@ fn all() -> Vec<Case> {
         ends::cases(),
         life::cases(),
         partitions::cases(),
+        addresses::cases(),
+        throughput::cases(),
     ];
     let mut all: Vec<Case> = parts.into_iter().flatten().collect();
     all.sort_by_key(|case| case.clause);
     all
 }
 
-/// Builds a case list from clause numbers and function names.
+/// Builds a case list from clause numbers and function names. The revision is 1 unless it is given first.
 macro_rules! cases {
+    ($revision:ident: $($clause:literal $name:ident),* $(,)?) => {
+        vec![$(Case {
+            revision: super::Revision::$revision,
+            clause: $clause,
+            name: stringify!($name),
+            body: |cluster| Box::pin($name(cluster)),
+        }),*]
+    };
     ($($clause:literal $name:ident),* $(,)?) => {
-        vec![$(Case { clause: $clause, name: stringify!($name), body: |cluster| Box::pin($name(cluster)) }),*]
+        cases![V1: $($clause $name),*]
     };
 }
 use cases;
@@ -240,6 +301,7 @@ impl<T, E: fmt::Debug> During<T> for Result<T, E> {
 
 /// Nodes per case.
 const NODES: usize = 3;
+const BREACH_CHARS_MAX: usize = 300;
 const CASE_MAX: Duration = Duration::from_secs(60);
 /// How often one case may wait for a loss to be detected.
 const LOSSES_MAX: u32 = 10;

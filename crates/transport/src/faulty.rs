@@ -169,6 +169,10 @@ impl Transport for Faulty {
         self.shared.inner.register(protocol, Arc::new(Inbound::new(shared, handler)))
     }
 
+    fn can_dial(&self) -> bool {
+        self.shared.inner.can_dial()
+    }
+
     async fn dial(&self, address: &str) -> Result<NodeId, AddressError> {
         // The node at the address is known only afterwards, so a per-peer partition cannot stop the attempt itself.
         let peer = self.shared.inner.dial(address).await?;

@@ -3,5 +3,6 @@
 #[doc = include_str!("../docs/design.md")]
 pub mod design {}
 
-#[cfg_attr(any(not(doctest), all(feature = "channel", feature = "conformance")), doc = include_str!("../docs/tutorial.md"))]
+// Its programs need the facade and axum, so `tests/tutorial` in the repository runs them.
+#[cfg_attr(not(doctest), doc = include_str!("../docs/tutorial.md"))]
 pub mod tutorial {}

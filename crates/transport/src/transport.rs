@@ -1,4 +1,6 @@
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -11,8 +13,8 @@ use crate::{
 
 /// One-way messaging and request/response (RPC) between the nodes of a cluster.
 ///
-/// The quorate protocols take an `Arc<dyn Transport>`. To run them over a message broker, use the `channel` feature. For
-/// a new kind of byte stream, implement `Connector` and `Acceptor` from `quorate-net`. The `conformance` feature tests
+/// The quorate protocols take an `Arc<dyn Transport>`. For a new kind of byte stream, implement `Connector` and `Acceptor`
+/// from `quorate-net`. To run them over a message broker, use the `channel` feature. The `conformance` feature tests
 /// an implementation against the contract and reports violations by clause number. To add behaviour to another transport, see
 /// [`wrapped`](Self::wrapped).
 ///
@@ -97,6 +99,22 @@ use crate::{
 ///     [`StatusCode::Overloaded`](crate::StatusCode::Overloaded) before its handler starts. Other protocols are
 ///     unaffected.
 /// 20. If the transport prioritizes lanes, higher-priority messages overtake those queued on lower lanes.
+///
+/// ## Addresses
+///
+/// Seeds, and so `quorate::cluster::Cluster`, need these two clauses. Raft and the quorum store with a fixed list of
+/// members work without them.
+///
+/// 21. [`set_peer_address`](Self::set_peer_address) with a peer's [`advertised_address`](Self::advertised_address) makes
+///     that peer reachable. [`has_peer_address`](Self::has_peer_address) is then true, until
+///     [`remove_peer_address`](Self::remove_peer_address).
+/// 22. [`dial`](Self::dial) of a peer's advertised address returns the peer's ID and makes the peer reachable. A dial ends
+///     even if no node answers. A dial of the node's own address fails with any error, or returns the local ID.
+///
+/// ## Throughput
+///
+/// 23. Queued messages do not each wait for a round trip of their own. Otherwise heartbeats can take all of a slow
+///     network's sends, and writes time out on healthy nodes.
 #[doc(alias = "RPC", alias = "network")]
 #[async_trait]
 pub trait Transport: Send + Sync + 'static {
@@ -221,6 +239,12 @@ pub trait Transport: Send + Sync + 'static {
         self.wrapped().map_or_else(Vec::new, Transport::duplicate_nodes)
     }
 
+    /// Describes a recent failure of the connection to a peer, for logs and test reports. The peer may have reconnected
+    /// since. The default returns `None`.
+    fn last_error(&self, peer: NodeId) -> Option<String> {
+        self.wrapped()?.last_error(peer)
+    }
+
     /// Returns the maximum body size in bytes, which is at least [`BODY_MAX_LEAST`].
     #[doc(alias = "max_message_size")]
     fn body_max(&self) -> usize {
@@ -304,6 +328,11 @@ pub trait Transport: Send + Sync + 'static {
     /// Connects to an address, returns the ID of the node there and makes that node reachable. Use it to contact a seed
     /// whose ID is not known. It makes one attempt, which the transport bounds in time.
     ///
+    /// Implement it as `async fn dial(&self, address: &str) -> Result<NodeId, AddressError>`.
+    ///
+    /// All nodes share one seed, so each also dials itself. Return [`Refusal::Itself`](crate::Refusal::Itself) then. If the
+    /// network only refuses such a dial, the seed must resolve to the node's exact [`advertised_address`](Self::advertised_address).
+    ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -320,8 +349,30 @@ pub trait Transport: Send + Sync + 'static {
     ///
     /// An [`AddressError`]. The default returns [`AddressError::Unsupported`].
     #[doc(alias = "connect", alias = "seed")]
-    async fn dial(&self, address: &str) -> Result<NodeId, AddressError> {
-        self.wrapped().ok_or(AddressError::Unsupported)?.dial(address).await
+    // This is the signature that `async_trait` generates. The body is written out, so that `can_dial` can recognize it.
+    fn dial<'life0, 'life1, 'async_trait>(
+        &'life0 self,
+        address: &'life1 str,
+    ) -> Pin<Box<dyn Future<Output = Result<NodeId, AddressError>> + Send + 'async_trait>>
+    where
+        'life0: 'async_trait,
+        'life1: 'async_trait,
+        Self: 'async_trait,
+    {
+        match self.wrapped() {
+            Some(inner) if inner.can_dial() => inner.dial(address),
+            _ => Box::pin(NoDial),
+        }
+    }
+
+    /// Returns whether the transport supports [`dial`](Self::dial), without I/O. Whatever takes a seed checks this at its start.
+    ///
+    /// The default is true if this transport, or one that it [wraps](Self::wrapped), implements `dial`. Override it only if
+    /// your `dial` can return [`AddressError::Unsupported`].
+    fn can_dial(&self) -> bool {
+        // The future is not polled, so nothing is dialled. That of an `async fn` holds its arguments, and so is never
+        // zero-sized as `NoDial` is.
+        size_of_val(&*self.dial("")) > 0
     }
 
     /// Returns the transport that this one wraps. The other provided methods then forward to it instead of returning their defaults,
@@ -368,6 +419,19 @@ pub trait Transport: Send + Sync + 'static {
     #[doc(alias("inner", "decorator", "middleware", "delegate"))]
     fn wrapped(&self) -> Option<&dyn Transport> {
         None
+    }
+}
+
+/// The future of a transport without `dial`.
+struct NoDial;
+
+const _: () = assert!(size_of::<NoDial>() == 0, "`can_dial` recognizes it by its size");
+
+impl Future for NoDial {
+    type Output = Result<NodeId, AddressError>;
+
+    fn poll(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Self::Output> {
+        Poll::Ready(Err(AddressError::Unsupported))
     }
 }
 

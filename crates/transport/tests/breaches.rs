@@ -5,7 +5,7 @@ use std::fmt::Write;
 
 use crate::support::broken::{BrokenCluster, CALLS_MAX, Sound};
 use crate::support::plants::{self, Plant};
-use quorate_transport::conformance;
+use quorate_transport::conformance::{self, Revision};
 
 /// Runs the kit on transports with the injected bugs of these clauses, each on its own paused clock.
 fn are_found(clauses: std::ops::RangeInclusive<u8>) {
@@ -15,8 +15,10 @@ fn are_found(clauses: std::ops::RangeInclusive<u8>) {
             continue;
         }
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+        let revision = if clause <= 20 { Revision::V1 } else { Revision::V2 };
         let report = runtime.expect("a runtime can be made").block_on(async {
-            conformance::run(|count| async move { BrokenCluster::start(count, make, calls_limit) }).await
+            let start = |count| async move { BrokenCluster::start(count, make, calls_limit) };
+            conformance::run_revision(revision, start).await
         });
         if report.broken_clauses() != BTreeSet::from([clause]) {
             let _ = writeln!(wrong, "a transport that {name} should break clause {clause} alone:");
@@ -60,11 +62,16 @@ fn handler_reconnection_and_overload_bugs_are_caught() {
 }
 
 #[test]
+fn address_and_throughput_bugs_are_caught() {
+    are_found(21..=23);
+}
+
+#[test]
 fn every_clause_has_a_case_and_an_injected_bug() {
     let planted: BTreeSet<u8> = plants::all().iter().map(|plant| plant.clause).collect();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     let report = runtime.expect("a runtime can be made").block_on(async {
-        conformance::run(|count| async move {
+        conformance::run_revision(Revision::V2, |count| async move {
             BrokenCluster::start(count, |_| std::sync::Arc::new(Sound), CALLS_MAX)
         })
         .await

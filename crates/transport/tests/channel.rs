@@ -1,5 +1,9 @@
 //! The transport over a message channel.
 
+mod addressed;
+mod batches;
+mod bus;
+mod clients;
 mod frozen;
 
 use std::collections::BTreeMap;
@@ -12,7 +16,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use quorate_core::Rng;
 use quorate_transport::channel::{ChannelTransport, Config, Receiver, Sender};
-use quorate_transport::conformance::{self, CaseOutcome, Cluster, Members};
+use quorate_transport::conformance::{self, CaseOutcome, Cluster, Members, Revision};
 use quorate_transport::{
     AddressError, Body, BootId, CallError, ClusterId, Handler, Incoming, Message, NodeId, NodeIdentity,
     ProtocolId, Reason, Refusal, SendError, Status, StatusCode, Transport,
@@ -139,9 +143,10 @@ fn cluster(count: usize, loss_timeout: Duration, stated: Duration) -> impl Clust
 #[tokio::test(start_paused = true)]
 async fn a_channel_keeps_the_whole_contract() {
     for loss_timeout in [SECOND, 30 * SECOND] {
-        let report =
-            conformance::run(|count| async move { cluster(count, loss_timeout, loss_timeout + SECOND) })
-                .await;
+        let report = conformance::run_revision(Revision::V2, |count| async move {
+            cluster(count, loss_timeout, loss_timeout + SECOND)
+        })
+        .await;
         assert!(report.outcomes().iter().all(CaseOutcome::is_kept), "{report}");
         assert_eq!(report.outcomes().iter().filter(|outcome| outcome.name.contains("partition")).count(), 5);
     }
@@ -316,7 +321,11 @@ async fn a_request_has_the_bytes_of_format_1() {
     let broker = Broker::default();
     let (one, _two, _) = broker.pair();
     let (tap, mut frames) = mpsc::unbounded_channel();
-    broker.filter(move |_, _, frame| vec![frame.clone(); usize::from(tap.send(frame).is_ok())]);
+    broker.filter(move |_, _, frame| {
+        let frame = bus::without_greeting(frame);
+        tap.send(frame.clone()).unwrap();
+        vec![frame]
+    });
     one.call(TWO, message(2).on_channel(9).within(SECOND)).await.unwrap();
     let request = std::iter::from_fn(|| frames.try_recv().ok()).find(|frame| frame[1] == 2).unwrap();
     let words = |words: &[u64]| words.iter().flat_map(|word| word.to_le_bytes()).collect::<Vec<u8>>();
@@ -383,4 +392,29 @@ async fn a_suspended_peer_gets_no_frames_until_there_is_a_message() {
     let two = start(TWO);
     let _echo = serve(&two);
     assert!(one.call(TWO, message(0)).await.is_ok());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_peer_has_an_address_until_that_is_removed() {
+    let broker = Broker::default();
+    let one = broker.start(ONE, |config| config.peers.clear());
+    let two = broker.start(TWO, |_| {});
+    two.call(ONE, message(0)).await.unwrap_err();
+    assert!(two.has_peer_address(ONE), "it is listed");
+    assert!(!one.has_peer_address(TWO), "it has only connected");
+    one.set_peer_address(TWO, "channel:2").unwrap();
+    assert!(one.has_peer_address(TWO));
+    drop(two);
+    one.suspend_peer(TWO);
+    sleep(10 * SECOND).await;
+    assert!(one.has_peer_address(TWO), "a suspended peer keeps it");
+    one.remove_peer_address(TWO);
+    assert!(!one.has_peer_address(TWO));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dial_of_an_unused_id_says_what_to_do_about_generated_ids() {
+    let one = Broker::default().start(ONE, |_| {});
+    let error = one.dial("channel:3").await.unwrap_err().to_string();
+    assert!(error.contains("no node with the ID 3") && error.contains("start_at"), "{error}");
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use quorate_core::{ClusterId, NodeId};
+use quorate_transport::conformance::Revision;
 use quorate_transport::{MemoryConfig, MemoryNetwork, Transport, conformance};
 
 async fn memory(count: usize) -> impl conformance::Cluster {
@@ -23,14 +24,14 @@ const CALLS_MAX: usize = 256;
 
 #[tokio::test(start_paused = true)]
 async fn memory_keeps_the_contract() {
-    let report = conformance::run(memory).await;
+    let report = conformance::run_revision(Revision::V2, memory).await;
     println!("{report}");
     report.assert_kept();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn memory_keeps_the_contract_on_threads() {
-    conformance::run(memory).await.assert_kept();
+    conformance::run_revision(Revision::V2, memory).await.assert_kept();
 }
 
 #[tokio::test(start_paused = true)]

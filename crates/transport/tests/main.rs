@@ -18,6 +18,8 @@ mod laws;
 mod memory;
 #[cfg(all(feature = "conformance", feature = "faulty", feature = "metrics", feature = "tracing"))]
 mod observed;
+#[cfg(feature = "conformance")]
+mod report;
 #[cfg(all(feature = "bincode", feature = "memory"))]
 mod rpc;
 #[cfg(feature = "self-describing")]

@@ -136,6 +136,10 @@ impl Transport for Wrapper {
         self.wrapped().ok_or(AddressError::Unsupported)?.set_peer_address(peer, address)
     }
 
+    fn can_dial(&self) -> bool {
+        self.forward != Forward::Required
+    }
+
     async fn dial(&self, address: &str) -> Result<NodeId, AddressError> {
         match self.forward {
             Forward::Required => Err(AddressError::Unsupported),

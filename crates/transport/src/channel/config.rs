@@ -6,6 +6,7 @@ use std::time::Duration;
 use quorate_core::{BootId, Checkable, ClusterId, InvalidConfig, NodeId, Outcome};
 use thiserror::Error;
 
+use super::envelope;
 use crate::BODY_MAX_LEAST;
 
 /// The settings of a [`ChannelTransport`](super::ChannelTransport). The limits may differ between nodes.
@@ -24,10 +25,10 @@ pub struct Config {
     /// serde neither loads nor saves it.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub boot: Option<BootId>,
-    /// The nodes to connect to. The local node is ignored.
+    /// The nodes to connect to, on a channel that routes by node ID. The local node is ignored.
     #[cfg_attr(feature = "serde", serde(default))]
     pub peers: BTreeSet<NodeId>,
-    /// How many peers a node may have before it ignores unlisted nodes. Default: 1,024.
+    /// How many peers a node may have before it ignores unlisted nodes. As many clients are allowed besides. Default: 1,024.
     #[cfg_attr(feature = "serde", serde(default = "default::peers_max"))]
     pub peers_max: usize,
     /// The longest time until a silent peer is reported as lost, from 6 ms to one hour. Keep it well above the round-trip
@@ -35,8 +36,9 @@ pub struct Config {
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     #[cfg_attr(feature = "serde", serde(default = "default::loss_timeout"))]
     pub loss_timeout: Duration,
-    /// The largest frame in bytes, from 256 to 1 MiB. It must fit the channel's message limit. Smaller frames let urgent
-    /// lanes overtake sooner. Default: 64 KiB.
+    /// The largest frame in bytes, from 256 to 1 MiB. It must fit the channel's message limit, because queued messages
+    /// fill a frame up to this size. Smaller frames let urgent lanes overtake sooner. A channel that routes by address needs
+    /// at least 1,024. Default: 64 KiB.
     #[cfg_attr(feature = "serde", serde(default = "default::frame_bytes_max"))]
     pub frame_bytes_max: usize,
     /// The largest body in bytes, from 1 MiB to 1 GiB. Default: 4 MiB.
@@ -81,7 +83,22 @@ impl Config {
     }
 
     pub(super) fn validate(&self) -> Result<(), StartError> {
-        self.rules().map_err(|Invalid { field, value, range }| StartError::Config { field, value, range })
+        self.rules().map_err(Invalid::into_start_error)
+    }
+
+    /// The further rules of a channel that routes by address.
+    pub(super) fn validate_at(&self, address: &str) -> Result<(), StartError> {
+        if !envelope::is_address(address) {
+            let range = envelope::ADDRESS_RULE.to_owned();
+            return Err(StartError::Config { field: "address", value: format!("{address:?}"), range });
+        }
+        if !self.peers.is_empty() {
+            let range =
+                "empty, because a peer needs an address; call `set_peer_address` or `dial`".to_owned();
+            return Err(StartError::Config { field: "peers", value: format!("{:?}", self.peers), range });
+        }
+        check("frame_bytes_max", self.frame_bytes_max, envelope::FRAME_BYTES_LEAST..=usize::MAX)
+            .map_err(Invalid::into_start_error)
     }
 
     fn rules(&self) -> Result<(), Invalid> {
@@ -107,6 +124,12 @@ struct Invalid {
     range: String,
 }
 
+impl Invalid {
+    fn into_start_error(self) -> StartError {
+        StartError::Config { field: self.field, value: self.value, range: self.range }
+    }
+}
+
 /// Why a [`ChannelTransport`](super::ChannelTransport) did not start.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 #[non_exhaustive]
@@ -115,7 +138,7 @@ pub enum StartError {
     #[error("invalid channel config: {field} is {value}, but must be {range}")]
     #[non_exhaustive]
     Config {
-        /// The field of [`Config`].
+        /// The field of [`Config`], or `address`.
         field: &'static str,
         /// The rejected value.
         value: String,

@@ -7,8 +7,9 @@ use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 
 use super::Config;
-use super::frame::{Content, End, Fragment, Frame, HEADER_BYTES_MAX, Head, Kind};
+use super::frame::{self, End, Fragment, Head, Header, Kind};
 use super::outbox::{Outbox, Packet, expiry};
+use super::turns::Turns;
 use crate::{Access, Body, CallError, Incoming, Lane, Message, Reason, SendError, Status, StatusCode};
 
 pub(super) type Reply = oneshot::Sender<Result<Bytes, CallError>>;
@@ -17,11 +18,15 @@ pub(super) type Reply = oneshot::Sender<Result<Bytes, CallError>>;
 pub(super) struct Connection {
     /// The peer's end and its body limit, once the handshake is complete.
     pub(super) remote: Option<(End, usize)>,
+    /// Whether the peer's greeting has said that it reads frames with several fragments.
+    pub(super) reads_batches: bool,
     outboxes: [Outbox; 3],
+    turns: Turns,
     partial: [Option<(Head, BytesMut)>; 3],
     calls: BTreeMap<u64, Call>,
     answers: BTreeMap<u64, Answer>,
-    sent: u64,
+    /// The total cost of the fragments that were taken for sending.
+    pub(super) sent: u64,
     /// How much of `sent` the peer has acknowledged.
     acked: u64,
     received: u64,
@@ -119,13 +124,39 @@ impl Connection {
             .push(ticket, Packet { head: Head::of_call(kind, call), expires: None, body });
     }
 
-    /// Takes the most urgent fragment, if the window has room.
-    pub(super) fn next_fragment(&mut self, config: &Config) -> Option<Fragment> {
-        if self.remote.is_none() || self.sent - self.acked >= WINDOW_BYTES {
+    /// Takes the fragments for one frame: as many as the frame, the window and the peer allow.
+    pub(super) fn next_fragments(&mut self, config: &Config) -> Vec<Fragment> {
+        if self.remote.is_none() {
+            return Vec::new();
+        }
+        if self.sent == 0 {
+            let greeting = Fragment::greeting();
+            self.sent += greeting.cost();
+            return vec![greeting];
+        }
+        let overhead = if self.reads_batches { frame::BATCHED_BYTES_MAX } else { frame::SINGLE_BYTES_MAX };
+        let mut room = config.frame_bytes_max - frame::HEADER_BYTES;
+        let mut fragments = Vec::new();
+        for lane in self.turns.order() {
+            while room > overhead && (self.reads_batches || fragments.is_empty()) {
+                let Some(fragment) = self.next_fragment(lane, room - overhead, config) else { break };
+                room -= overhead + fragment.payload.len();
+                fragments.push(fragment);
+            }
+        }
+        if let Some(first) = fragments.first() {
+            self.turns.record(first.lane, |lane| !self.outboxes[lane.index()].is_empty());
+        }
+        fragments
+    }
+
+    /// Takes a lane's next fragment, if the window has room.
+    fn next_fragment(&mut self, lane: Lane, len_max: usize, config: &Config) -> Option<Fragment> {
+        if self.sent - self.acked >= WINDOW_BYTES {
             return None;
         }
         let max = self.body_max(config);
-        let mut start = |packet: &Packet| {
+        let start = |packet: &Packet| {
             // The peer's limit was unknown while the connection was being made.
             let (id, len) = (packet.head.call, packet.body.len());
             match packet.head.kind {
@@ -138,36 +169,39 @@ impl Connection {
             }
             len <= max
         };
-        let len_max = config.frame_bytes_max - HEADER_BYTES_MAX;
-        Lane::ALL.into_iter().find_map(|lane| self.outboxes[lane.index()].next(lane, len_max, &mut start))
+        let fragment = self.outboxes[lane.index()].next(lane, len_max, start)?;
+        self.sent += fragment.cost();
+        Some(fragment)
     }
 
     pub(super) fn owes_ack(&self) -> bool {
         self.received - self.reported >= ACK_BYTES
     }
 
-    /// Records that a frame is being sent, and returns its offset and acknowledgement.
-    pub(super) fn stamp(&mut self, content: &Content) -> (u64, u64) {
-        let offset = self.sent;
-        if let Content::Fragment(fragment) = content {
-            self.sent += fragment.cost();
-        }
+    /// Returns the acknowledgement for a frame that is being sent.
+    pub(super) fn acknowledge(&mut self) -> u64 {
         self.reported = self.received;
-        (offset, self.received)
+        self.received
     }
 
-    /// Processes a frame of this connection. An error ends the connection.
-    pub(super) fn receive(&mut self, frame: Frame, config: &Config) -> Result<Option<Arrival>, Reason> {
-        if frame.ack > self.sent {
+    /// Processes a heartbeat or a fragment of this connection. An error ends the connection.
+    pub(super) fn receive(
+        &mut self,
+        header: &Header,
+        fragment: Option<Fragment>,
+        access: Access,
+        config: &Config,
+    ) -> Result<Option<Arrival>, Reason> {
+        if header.ack > self.sent {
             return Err(Reason::ProtocolViolation);
         }
-        if frame.offset > self.received {
+        if header.offset > self.received {
             // An earlier frame was lost or overtaken.
             return Err(Reason::Disconnected);
         }
-        self.acked = self.acked.max(frame.ack);
-        let fragment = match frame.content {
-            Content::Fragment(fragment) if frame.offset == self.received => fragment,
+        self.acked = self.acked.max(header.ack);
+        let fragment = match fragment {
+            Some(fragment) if header.offset == self.received => fragment,
             // A heartbeat or a duplicate.
             _ => return Ok(None),
         };
@@ -176,7 +210,7 @@ impl Connection {
         let partial = &mut self.partial[lane.index()];
         let (head, mut body) = match (head, partial.take()) {
             (Some(head), None) if is_last && payload.len() <= config.body_max => {
-                return self.dispatch(head, lane, payload);
+                return self.dispatch(head, lane, payload, access);
             }
             (Some(head), None) => (head, BytesMut::new()),
             (None, Some(begun)) => begun,
@@ -187,7 +221,7 @@ impl Connection {
         }
         body.extend_from_slice(&payload);
         if is_last {
-            return self.dispatch(head, lane, body.freeze());
+            return self.dispatch(head, lane, body.freeze(), access);
         }
         *partial = Some((head, body));
         Ok(None)
@@ -204,10 +238,19 @@ impl Connection {
         }
     }
 
-    fn dispatch(&mut self, head: Head, lane: Lane, body: Bytes) -> Result<Option<Arrival>, Reason> {
+    fn dispatch(
+        &mut self,
+        head: Head,
+        lane: Lane,
+        body: Bytes,
+        access: Access,
+    ) -> Result<Option<Arrival>, Reason> {
         let Head { kind, call, protocol, channel, deadline } = head;
-        let incoming = |body| Incoming { protocol, channel, lane, deadline, body, access: Access::Member };
+        let incoming = |body| Incoming { protocol, channel, lane, deadline, body, access };
         match kind {
+            Kind::Message if protocol == frame::GREETING => {
+                self.reads_batches = body.first().is_some_and(|version| *version >= frame::VERSION_BATCH);
+            }
             Kind::Message => return Ok(Some(Arrival::Message(incoming(body)))),
             // Each lane may still carry the cancellations of a full table of calls.
             Kind::Request

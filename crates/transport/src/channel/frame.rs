@@ -1,4 +1,4 @@
-//! The channel frame format, version 1. The [design page](crate::manual::design) gives the layout.
+//! The channel frame format, versions 1 and 2. The [design page](crate::manual::design) gives the layout.
 
 use std::time::Duration;
 
@@ -6,9 +6,16 @@ use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
 use quorate_core::{BootId, ClusterId, NodeId};
 use thiserror::Error;
 
-use crate::{Lane, ProtocolId};
+use super::envelope;
+use crate::{Access, Lane, ProtocolId};
 
+/// A frame without fragments is a heartbeat or an acknowledgement.
 pub(super) struct Frame {
+    pub(super) header: Header,
+    pub(super) fragments: Vec<Fragment>,
+}
+
+pub(super) struct Header {
     pub(super) cluster: ClusterId,
     pub(super) from: End,
     /// Has epoch 0 if the sender knows only the node.
@@ -18,7 +25,8 @@ pub(super) struct Frame {
     /// The total cost that the sender has received.
     pub(super) ack: u64,
     pub(super) body_max: u32,
-    pub(super) content: Content,
+    /// Whether the sender asks for an answer, which any frame gives.
+    pub(super) is_ping: bool,
 }
 
 /// One end of a connection. A node never reuses an epoch within one boot.
@@ -27,13 +35,6 @@ pub(super) struct End {
     pub(super) node: NodeId,
     pub(super) boot: BootId,
     pub(super) epoch: u64,
-}
-
-pub(super) enum Content {
-    Ping,
-    /// Answers a ping or acknowledges data.
-    Pong,
-    Fragment(Fragment),
 }
 
 pub(super) struct Fragment {
@@ -67,10 +68,16 @@ pub(super) enum Kind {
 /// Why a frame was dropped.
 #[derive(Debug, Error)]
 pub(super) enum FrameError {
-    #[error(
-        "it has format version {0}, not {VERSION}; check what else publishes there, or upgrade this node"
-    )]
+    #[error("it has the unknown format version {0}; check what else publishes there, or upgrade this node")]
     Version(u8),
+    #[error(
+        "its sender uses `ChannelTransport::start_at`, but this node routes by node ID; use one way on all"
+    )]
+    Envelope,
+    #[error(
+        "it has no return address, and begins with byte {0}; start all nodes with `ChannelTransport::start_at`"
+    )]
+    NoEnvelope(u8),
     #[error("it is truncated")]
     Truncated(#[from] TryGetError),
     #[error("its {0} is invalid")]
@@ -79,17 +86,66 @@ pub(super) enum FrameError {
     Misdirected { cluster: ClusterId, node: NodeId },
     #[error("its sender, node {0}, is not listed and `peers_max` is reached")]
     PeersFull(NodeId),
+    #[error(
+        "its sender has `{sender}` access, but its ID {node} belongs to a peer with `{owner}`; give each client an ID \
+         of its own, and do not list it as a peer"
+    )]
+    IdTaken { node: NodeId, sender: Access, owner: Access },
+    #[error("too many nodes are dialling this one; its sender will ask again")]
+    InquiriesFull,
 }
 
 impl Frame {
+    /// Uses version 1 if the frame fits it: a heartbeat, or one fragment that is no ping.
     pub(super) fn encode(&self) -> Bytes {
-        let (kind, len) = match &self.content {
-            Content::Ping => (0, 0),
-            Content::Pong => (1, 0),
-            Content::Fragment(fragment) => (2, fragment.payload.len()),
+        let len: usize = self.fragments.iter().map(|it| BATCHED_BYTES_MAX + it.payload.len()).sum();
+        let mut out = BytesMut::with_capacity(HEADER_BYTES + len);
+        let heartbeat = if self.header.is_ping { PING } else { PONG };
+        match &self.fragments[..] {
+            [] => self.header.encode(VERSION_SINGLE, heartbeat, &mut out),
+            [fragment] if !self.header.is_ping => {
+                self.header.encode(VERSION_SINGLE, FRAGMENT, &mut out);
+                fragment.encode(&mut out);
+            }
+            fragments => {
+                self.header.encode(VERSION_BATCH, heartbeat, &mut out);
+                for fragment in fragments {
+                    out.put_u32_le(fragment.encoded_len() as u32);
+                    fragment.encode(&mut out);
+                }
+            }
+        }
+        out.freeze()
+    }
+
+    pub(super) fn decode(mut bytes: Bytes) -> Result<Self, FrameError> {
+        let version = match bytes.try_get_u8()? {
+            known @ (VERSION_SINGLE | VERSION_BATCH) => known,
+            envelope::VERSION => return Err(FrameError::Envelope),
+            other => return Err(FrameError::Version(other)),
         };
-        let mut out = BytesMut::with_capacity(HEADER_BYTES_MAX + len);
-        out.put_slice(&[VERSION, kind]);
+        let kind = bytes.try_get_u8()?;
+        let header = Header::decode(kind, &mut bytes)?;
+        let mut fragments = Vec::new();
+        match (version, kind) {
+            (VERSION_SINGLE, PING | PONG) if bytes.is_empty() => {}
+            (VERSION_SINGLE, PING | PONG) => return Err(FrameError::Invalid("length")),
+            (VERSION_SINGLE, FRAGMENT) => fragments.push(Fragment::decode(bytes)?),
+            (VERSION_BATCH, PING | PONG) => {
+                while !bytes.is_empty() {
+                    let len = bytes.try_get_u32_le()?;
+                    fragments.push(Fragment::decode(take_bytes(&mut bytes, len as usize)?)?);
+                }
+            }
+            _ => return Err(FrameError::Invalid("kind")),
+        }
+        Ok(Self { header, fragments })
+    }
+}
+
+impl Header {
+    fn encode(&self, version: u8, kind: u8, out: &mut BytesMut) {
+        out.put_slice(&[version, kind]);
         out.put_u64_le(self.cluster.get());
         for end in [self.from, self.to] {
             out.put_u64_le(end.node.get());
@@ -99,57 +155,67 @@ impl Frame {
         out.put_u64_le(self.offset);
         out.put_u64_le(self.ack);
         out.put_u32_le(self.body_max);
-        if let Content::Fragment(Fragment { lane, head, is_last, payload }) = &self.content {
-            out.put_slice(&[lane.index() as u8, head.is_some().into(), (*is_last).into()]);
-            if let Some(head) = head {
-                head.encode(&mut out);
-            }
-            out.put_slice(payload);
-        }
-        out.freeze()
     }
 
-    pub(super) fn decode(mut bytes: Bytes) -> Result<Self, FrameError> {
-        match bytes.try_get_u8()? {
-            VERSION => {}
-            other => return Err(FrameError::Version(other)),
-        }
-        let kind = bytes.try_get_u8()?;
-        let cluster = bytes.try_get_u64_le()?.into();
-        let (from, to) = (End::decode(&mut bytes)?, End::decode(&mut bytes)?);
-        if from.epoch == 0 || from.node == to.node {
+    fn decode(kind: u8, bytes: &mut Bytes) -> Result<Self, FrameError> {
+        let header = Self {
+            cluster: bytes.try_get_u64_le()?.into(),
+            from: End::decode(bytes)?,
+            to: End::decode(bytes)?,
+            offset: bytes.try_get_u64_le()?,
+            ack: bytes.try_get_u64_le()?,
+            body_max: bytes.try_get_u32_le()?,
+            is_ping: kind == PING,
+        };
+        if header.from.epoch == 0 || header.from.node == header.to.node {
             return Err(FrameError::Invalid("sender"));
         }
-        let (offset, ack, body_max) =
-            (bytes.try_get_u64_le()?, bytes.try_get_u64_le()?, bytes.try_get_u32_le()?);
-        let content = match kind {
-            0 | 1 if !bytes.is_empty() => return Err(FrameError::Invalid("length")),
-            0 => Content::Ping,
-            1 => Content::Pong,
-            2 => Content::Fragment(Fragment::decode(bytes)?),
-            _ => return Err(FrameError::Invalid("kind")),
-        };
-        Ok(Self { cluster, from, to, offset, ack, body_max, content })
+        Ok(header)
     }
 }
 
 impl End {
     fn decode(bytes: &mut Bytes) -> Result<Self, FrameError> {
-        let (node, boot) = (bytes.try_get_u64_le()?.into(), bytes.try_get_u64_le()?.into());
-        Ok(Self { node, boot, epoch: bytes.try_get_u64_le()? })
+        Ok(Self {
+            node: bytes.try_get_u64_le()?.into(),
+            boot: bytes.try_get_u64_le()?.into(),
+            epoch: bytes.try_get_u64_le()?,
+        })
     }
 }
 
 impl Fragment {
+    /// The first message of a connection, whose body is the highest version that the sender reads. A node that reads only
+    /// version 1 has no handler for its protocol, and so ignores it.
+    pub(super) fn greeting() -> Self {
+        let head = Head { protocol: GREETING, ..Head::of_call(Kind::Message, 0) };
+        let payload = Bytes::from_static(&[VERSION_BATCH]);
+        Self { lane: Lane::Control, head: Some(head), is_last: true, payload }
+    }
+
     /// Its share of the flow-control window. It is never zero, so offsets also reveal lost empty messages.
     pub(super) fn cost(&self) -> u64 {
-        (HEADER_BYTES_MAX + self.payload.len()) as u64
+        (HEADER_BYTES + SINGLE_BYTES_MAX + self.payload.len()) as u64
+    }
+
+    fn encoded_len(&self) -> usize {
+        let head = if self.head.is_some() { HEAD_BYTES } else { 0 };
+        FLAG_BYTES + head + self.payload.len()
+    }
+
+    fn encode(&self, out: &mut BytesMut) {
+        out.put_slice(&[self.lane.index() as u8, self.head.is_some().into(), self.is_last.into()]);
+        if let Some(head) = &self.head {
+            head.encode(out);
+        }
+        out.put_slice(&self.payload);
     }
 
     fn decode(mut bytes: Bytes) -> Result<Self, FrameError> {
         let lane = Lane::from_index(bytes.try_get_u8()?.into()).ok_or(FrameError::Invalid("lane"))?;
-        let (is_first, is_last) = (flag(&mut bytes)?, flag(&mut bytes)?);
-        let head = is_first.then(|| Head::decode(&mut bytes)).transpose()?;
+        let is_first = flag(&mut bytes)?;
+        let is_last = flag(&mut bytes)?;
+        let head = if is_first { Some(Head::decode(&mut bytes)?) } else { None };
         Ok(Self { lane, head, is_last, payload: bytes })
     }
 }
@@ -182,6 +248,13 @@ impl Head {
     }
 }
 
+pub(super) fn take_bytes(bytes: &mut Bytes, len: usize) -> Result<Bytes, FrameError> {
+    if len > bytes.len() {
+        return Err(TryGetError { requested: len, available: bytes.len() }.into());
+    }
+    Ok(bytes.split_to(len))
+}
+
 fn flag(bytes: &mut Bytes) -> Result<bool, FrameError> {
     match bytes.try_get_u8()? {
         flag @ (0 | 1) => Ok(flag == 1),
@@ -189,7 +262,20 @@ fn flag(bytes: &mut Bytes) -> Result<bool, FrameError> {
     }
 }
 
-const VERSION: u8 = 1;
+/// A frame with at most one fragment.
+const VERSION_SINGLE: u8 = 1;
+/// A frame with any number of fragments.
+pub(super) const VERSION_BATCH: u8 = 2;
+const PING: u8 = 0;
+const PONG: u8 = 1;
+const FRAGMENT: u8 = 2;
+pub(super) const GREETING: ProtocolId = ProtocolId::new(0x00ff);
 const NO_DEADLINE: u64 = u64::MAX;
-/// The frame header, the fragment header and the packet head.
-pub(super) const HEADER_BYTES_MAX: usize = 78 + 3 + 27;
+
+pub(super) const HEADER_BYTES: usize = 78;
+const FLAG_BYTES: usize = 3;
+const HEAD_BYTES: usize = 27;
+/// What a fragment needs besides its payload, in version 1.
+pub(super) const SINGLE_BYTES_MAX: usize = FLAG_BYTES + HEAD_BYTES;
+/// The same in version 2, which adds the fragment's length.
+pub(super) const BATCHED_BYTES_MAX: usize = 4 + SINGLE_BYTES_MAX;

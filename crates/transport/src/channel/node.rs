@@ -1,55 +1,85 @@
-//! The peer table and the tasks: one reader with the heartbeat timer, one writer per peer, and one per incoming call.
+//! The peer table, and its tasks: one writer per peer, and one task per incoming call.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bytes::Bytes;
 use quorate_core::{BootId, NodeId};
 use tokio::runtime::Handle;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, broadcast};
 use tokio::task::coop::consume_budget;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tracing::warn;
 
+use super::Config;
 use super::connection::{Arrival, Reply, Task};
-use super::frame::{Frame, FrameError};
-use super::peer::{Context, Kept, Peer, TICKS_PER_TIMEOUT};
-use super::{Config, Receiver, Sender};
+use super::envelope::{self, Identity};
+use super::frame::{Fragment, FrameError, Header};
+use super::medium::Route;
+use super::peer::{Context, Kept, Origin, Outgoing, Peer};
+use super::suspended::Suspended;
 use crate::{
-    AddressError, Incoming, Message, NodeIdentity, PeerEventSender, Reason, Registry, SendError, Status,
-    StatusCode,
+    Access, AddressError, Incoming, Message, NodeIdentity, PeerEventSender, Reason, Registry, SendError,
+    Status, StatusCode,
 };
 
 pub(super) struct Node {
     pub(super) context: Arc<Context>,
     pub(super) registry: Registry,
-    sender: Box<dyn Sender>,
+    pub(super) route: Route,
+    /// Passes the answers to inquiries from the reader to the dials that wait.
+    pub(super) identities: broadcast::Sender<Identity>,
     runtime: Handle,
     /// `None` once closed. Handlers and the channel are never called under this lock.
-    peers: Mutex<Option<BTreeMap<NodeId, Peer>>>,
-    /// The suspended peers, the last used first. Lock it after `peers`.
-    suspended: Mutex<VecDeque<NodeId>>,
+    table: Mutex<Option<Table>>,
+}
+
+#[derive(Default)]
+struct Table {
+    peers: BTreeMap<NodeId, Peer>,
+    suspended: Suspended,
+}
+
+impl Table {
+    /// A client is reachable only through the responses to its calls.
+    fn member(&mut self, node: NodeId) -> Option<&mut Peer> {
+        self.peers.get_mut(&node).filter(|peer| peer.access == Access::Member)
+    }
+
+    /// The level of the peer that has this ID.
+    fn access_of(&self, node: NodeId) -> Option<Access> {
+        match self.peers.get(&node) {
+            Some(peer) => Some(peer.access),
+            None => self.suspended.contains(node).then_some(Access::Member),
+        }
+    }
+
+    /// Members and clients are counted apart, so that clients cannot keep a member out.
+    fn has_room(&self, access: Access, peers_max: usize) -> bool {
+        let is_alike = |peer: &&Peer| (peer.access == Access::Member) == (access == Access::Member);
+        self.peers.len() < peers_max || self.peers.values().filter(is_alike).count() < peers_max
+    }
 }
 
 impl Node {
-    pub(super) fn new(config: Config, boot: BootId, sender: impl Sender) -> Arc<Self> {
-        let (local, registry) =
-            (NodeIdentity::new(config.cluster, config.node, boot), Registry::new(config.calls_max));
+    pub(super) fn new(mut config: Config, boot: BootId, route: Route) -> Arc<Self> {
+        config.frame_bytes_max -= route.overhead();
+        let local = NodeIdentity::new(config.cluster, config.node, boot);
+        let registry = Registry::new(config.calls_max);
         let events = PeerEventSender::new(EVENTS_KEPT);
         let node = Arc::new(Self {
             context: Arc::new(Context { local, config, events, numbers: AtomicU64::new(0) }),
             registry,
-            sender: Box::new(sender),
+            route,
+            identities: broadcast::Sender::new(EVENTS_KEPT),
             runtime: Handle::current(),
-            peers: Mutex::default(),
-            suspended: Mutex::default(),
+            table: Mutex::new(Some(Table::default())),
         });
-        let mut table = node.lock();
-        let listed = node.context.config.peers.iter().filter(|peer| **peer != local.node);
-        *table = Some(listed.map(|peer| (*peer, node.new_peer(*peer, Kept::Always))).collect());
-        drop(table);
+        for peer in &node.context.config.peers {
+            // Only a channel that routes by ID has listed peers, and it needs no address.
+            node.add(*peer, "", Kept::Always).expect("a new node is open");
+        }
         node
     }
 
@@ -60,127 +90,114 @@ impl Node {
         reply: Option<Reply>,
     ) -> Result<u64, SendError> {
         let mut table = self.lock();
-        let Some(peers) = table.as_mut() else { return Err(SendError::Closed(message)) };
-        match peers.get_mut(&to) {
-            Some(peer) => peer.send(message, reply),
-            None if self.forget_suspension(to) => {
-                self.note_suspension(to);
-                peers.entry(to).or_insert(self.new_peer(to, Kept::WhileReachable)).send(message, reply)
-            }
-            None => Err(SendError::UnknownPeer(message)),
+        let Some(table) = table.as_mut() else { return Err(SendError::Closed(message)) };
+        if let Some(peer) = table.member(to) {
+            return peer.send(message, reply);
         }
+        let Some(address) = table.suspended.remove(to) else { return Err(SendError::UnknownPeer(message)) };
+        table.suspended.insert(to, address.clone());
+        self.insert(table, to, address, Access::Member).send(message, reply)
     }
 
-    /// Lets the peer be dropped once it is lost, unless the config lists it. A send adds it again.
-    pub(super) fn suspend(&self, node: NodeId) {
-        let is_listed = self.context.config.peers.contains(&node);
-        if !is_listed && self.with_peer(node, |peer| peer.kept = Kept::WhileReachable).is_some() {
-            self.forget_suspension(node);
-            self.note_suspension(node);
-        }
-    }
-
-    fn note_suspension(&self, node: NodeId) {
-        let mut suspended = self.suspended.lock().unwrap_or_else(PoisonError::into_inner);
-        suspended.truncate(SUSPENDED_MAX - 1);
-        suspended.push_front(node);
-    }
-
-    /// Returns whether the node was suspended.
-    fn forget_suspension(&self, node: NodeId) -> bool {
-        let mut suspended = self.suspended.lock().unwrap_or_else(PoisonError::into_inner);
-        suspended.iter().position(|other| *other == node).and_then(|at| suspended.remove(at)).is_some()
-    }
-
-    pub(super) fn with_peer<T>(&self, node: NodeId, action: impl FnOnce(&mut Peer) -> T) -> Option<T> {
-        self.lock().as_mut()?.get_mut(&node).map(action)
-    }
-
-    pub(super) fn add(self: &Arc<Self>, node: NodeId, kept: Kept) -> Result<(), AddressError> {
-        let mut table = self.lock();
-        let peers = table.as_mut().ok_or(AddressError::Closed)?;
-        if node != self.context.local.node {
-            let peer = peers.entry(node).or_insert_with(|| self.new_peer(node, kept));
-            peer.kept = peer.kept.max(kept);
+    pub(super) fn check_address(&self, address: &str) -> Result<(), AddressError> {
+        if matches!(self.route, Route::ByAddress(_)) && !envelope::is_address(address) {
+            return Err(AddressError::invalid(address, format!("expected {}", envelope::ADDRESS_RULE)));
         }
         Ok(())
     }
 
+    /// Adds a member, or updates its address.
+    pub(super) fn add(self: &Arc<Self>, node: NodeId, address: &str, kept: Kept) -> Result<(), AddressError> {
+        self.check_address(address)?;
+        let mut table = self.lock();
+        let table = table.as_mut().ok_or(AddressError::Closed)?;
+        if node == self.context.local.node {
+            return Ok(());
+        }
+        if kept == Kept::Always {
+            table.suspended.remove(node);
+        }
+        let peer = match table.member(node) {
+            Some(peer) => peer,
+            None => self.insert(table, node, address.into(), Access::Member),
+        };
+        peer.set_address(address);
+        peer.kept = peer.kept.max(kept);
+        Ok(())
+    }
+
+    pub(super) fn has_address(&self, node: NodeId) -> bool {
+        let mut table = self.lock();
+        let Some(table) = table.as_mut() else { return false };
+        table.member(node).is_some_and(|peer| peer.kept == Kept::Always) || table.suspended.contains(node)
+    }
+
+    /// Lets the peer be dropped once it is lost, unless the config lists it. A send adds it again.
+    pub(super) fn suspend(&self, node: NodeId) {
+        if self.context.config.peers.contains(&node) {
+            return;
+        }
+        let mut table = self.lock();
+        let Some(table) = table.as_mut() else { return };
+        if let Some(peer) = table.member(node) {
+            peer.kept = Kept::WhileReachable;
+            let address = peer.address();
+            table.suspended.insert(node, address);
+        }
+    }
+
     pub(super) fn remove(&self, node: NodeId) {
-        self.forget_suspension(node);
-        if let Some(mut peer) = self.lock().as_mut().and_then(|peers| peers.remove(&node)) {
+        let mut table = self.lock();
+        let Some(table) = table.as_mut() else { return };
+        table.suspended.remove(node);
+        if let Some(mut peer) = table.peers.remove(&node) {
             peer.lose(Reason::UnknownPeer);
         }
     }
 
+    pub(super) fn with_peer<T>(&self, node: NodeId, action: impl FnOnce(&mut Peer) -> T) -> Option<T> {
+        self.lock().as_mut()?.peers.get_mut(&node).map(action)
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.lock().is_none()
+    }
+
     pub(super) fn close(&self) {
-        let peers = self.lock().take();
-        for mut peer in peers.into_iter().flat_map(BTreeMap::into_values) {
+        let table = self.lock().take();
+        for mut peer in table.unwrap_or_default().peers.into_values() {
             peer.lose(Reason::Closed);
         }
         self.registry.close();
     }
 
-    /// Reads frames and sends heartbeats until the channel ends. They share a task, so that a handler that blocks the
-    /// reader does not make the peers look silent.
-    pub(super) async fn run(self: Arc<Self>, mut receiver: impl Receiver) {
-        let _closing = CloseOnDrop(&self);
-        let node = self.context.local.node;
-        let ticking = async {
-            loop {
-                sleep(self.context.config.loss_timeout / TICKS_PER_TIMEOUT).await;
-                self.tick();
-            }
-        };
-        let reading = async {
-            let mut dropped = 0u64;
-            while let Some(bytes) = receiver.receive().await {
-                if let Err(error) = self.receive(bytes) {
-                    dropped += 1;
-                    // Log at powers of two, so that a peer cannot flood the log.
-                    if dropped.is_power_of_two() {
-                        warn!(%node, dropped, "dropped a frame: {error}");
-                    }
-                }
-                consume_budget().await;
-            }
-        };
-        tokio::select! {
-            biased;
-            () = ticking => {}
-            () = reading => warn!(%node, "the channel has ended and the transport is closed; start a new one"),
-        }
-    }
-
-    fn tick(&self) {
+    pub(super) fn tick(&self) {
         let mut table = self.lock();
-        let Some(peers) = table.as_mut() else { return };
-        peers.retain(|_, peer| {
+        let Some(table) = table.as_mut() else { return };
+        table.peers.retain(|_, peer| {
             peer.tick();
             peer.kept == Kept::Always || !peer.is_lost()
         });
     }
 
-    fn receive(self: &Arc<Self>, bytes: Bytes) -> Result<(), FrameError> {
-        let (frame, Context { local, config, .. }) = (Frame::decode(bytes)?, &*self.context);
-        if (frame.cluster, frame.to.node) != (local.cluster, local.node) {
-            return Err(FrameError::Misdirected { cluster: frame.cluster, node: frame.to.node });
+    /// Processes a heartbeat, or one fragment of a frame.
+    pub(super) fn receive(
+        self: &Arc<Self>,
+        header: &Header,
+        fragment: Option<Fragment>,
+        origin: &Origin,
+    ) -> Result<(), FrameError> {
+        let local = &self.context.local;
+        if header.cluster != local.cluster || header.to.node != local.node {
+            return Err(FrameError::Misdirected { cluster: header.cluster, node: header.to.node });
         }
-        let from = NodeIdentity::new(frame.cluster, frame.from.node, frame.from.boot);
-        let mut table = self.lock();
-        let Some(peers) = table.as_mut() else { return Ok(()) };
-        // The old connection of a removed peer must not bring it back.
-        let is_leftover = frame.to.epoch != 0 && frame.to.boot == local.boot;
-        if !is_leftover && !peers.contains_key(&from.node) {
-            if peers.len() >= config.peers_max {
-                return Err(FrameError::PeersFull(from.node));
-            }
-            peers.insert(from.node, self.new_peer(from.node, Kept::WhileReachable));
-        }
-        let Some(peer) = peers.get_mut(&from.node) else { return Ok(()) };
-        match peer.receive(frame) {
+        let from = NodeIdentity::new(header.cluster, header.from.node, header.from.boot);
+        let mut guard = self.lock();
+        let Some(table) = guard.as_mut() else { return Ok(()) };
+        let Some(peer) = self.admit(table, header, origin)? else { return Ok(()) };
+        match peer.receive(header, fragment, origin) {
             Some(Arrival::Message(message)) => {
-                drop(table);
+                drop(guard);
                 self.registry.deliver(from, message);
             }
             Some(Arrival::Request(id, call)) => self.answer(peer, from, id, call),
@@ -189,28 +206,73 @@ impl Node {
         Ok(())
     }
 
+    /// Finds or adds the peer that has sent a frame. Of two senders with one ID, that with the higher access level keeps it.
+    fn admit<'a>(
+        self: &Arc<Self>,
+        table: &'a mut Table,
+        header: &Header,
+        origin: &Origin,
+    ) -> Result<Option<&'a mut Peer>, FrameError> {
+        let node = header.from.node;
+        let known = table.access_of(node);
+        if let Some(owner) = known.filter(|owner| *owner > origin.access) {
+            return Err(FrameError::IdTaken { node, sender: origin.access, owner });
+        }
+        if known == Some(origin.access) && table.peers.contains_key(&node) {
+            return Ok(table.peers.get_mut(&node));
+        }
+        // The old connection of a removed peer must not bring it back.
+        if header.to.epoch != 0 && header.to.boot == self.context.local.boot {
+            return Ok(None);
+        }
+        if !table.has_room(origin.access, self.context.config.peers_max) {
+            return Err(FrameError::PeersFull(node));
+        }
+        let address = origin.reply_to.clone().unwrap_or_default();
+        Ok(Some(self.insert(table, node, address, origin.access)))
+    }
+
+    /// Adds a peer that stays while it is reachable. It replaces a client with the same ID, whose calls end.
+    fn insert<'a>(
+        self: &Arc<Self>,
+        table: &'a mut Table,
+        node: NodeId,
+        address: Arc<str>,
+        access: Access,
+    ) -> &'a mut Peer {
+        let replaced = table.peers.remove(&node);
+        assert!(replaced.is_none_or(|peer| peer.access < access), "only a higher level takes over an ID");
+        let wake = Arc::new(Notify::new());
+        let writer = Task(self.runtime.spawn(self.clone().write(node, wake.clone())).abort_handle());
+        table.peers.entry(node).or_insert(Peer::new(
+            self.context.clone(),
+            node,
+            address,
+            access,
+            wake,
+            writer,
+        ))
+    }
+
     /// Runs a handler in its own task, which the connection aborts if the call is cancelled or the peer is lost.
     fn answer(self: &Arc<Self>, peer: &mut Peer, from: NodeIdentity, id: u64, call: Incoming) {
-        let (node, epoch, lane, deadline) = (self.clone(), peer.epoch(), call.lane, call.deadline);
+        let node = self.clone();
+        let epoch = peer.epoch();
+        let lane = call.lane;
+        let deadline = call.deadline.unwrap_or(Duration::MAX);
         let is_backlogged = peer.connection.is_backlogged(lane, &self.context.config);
         let task = self.runtime.spawn(async move {
             let result = if is_backlogged {
                 Err(Status::new(StatusCode::Overloaded, "too many response bytes are queued; retry later"))
             } else {
                 // After the deadline the caller's cancellation, or its loss, removes the call.
-                let answer = timeout(deadline.unwrap_or(Duration::MAX), node.registry.answer(from, call));
-                let Ok(result) = answer.await else { return };
+                let Ok(result) = timeout(deadline, node.registry.answer(from, call)).await else { return };
                 result
             };
             node.with_peer(from.node, |peer| {
                 if peer.epoch() == epoch {
-                    peer.connection.respond(
-                        id,
-                        lane,
-                        node.context.next_number(),
-                        result,
-                        &node.context.config,
-                    );
+                    let ticket = node.context.next_number();
+                    peer.connection.respond(id, lane, ticket, result, &node.context.config);
                     peer.wake.notify_one();
                 }
             });
@@ -218,47 +280,47 @@ impl Node {
         peer.connection.answering(id, Task(task.abort_handle()));
     }
 
-    fn new_peer(self: &Arc<Self>, node: NodeId, kept: Kept) -> Peer {
-        let wake = Arc::new(Notify::new());
-        let writer = self.runtime.spawn(self.clone().write(node, wake.clone()));
-        Peer::new(self.context.clone(), node, kept, wake, Task(writer.abort_handle()))
-    }
-
+    /// Sends one frame at a time. The messages that are queued during a send share the next frame.
     async fn write(self: Arc<Self>, to: NodeId, wake: Arc<Notify>) {
-        let limit = self.context.config.loss_timeout;
         let mut failures = 0u64;
         while let Some(next) = self.with_peer(to, Peer::next_frame) {
-            let Some(frame) = next else {
+            let Some(outgoing) = next else {
                 wake.notified().await;
                 continue;
             };
-            let sent = timeout(limit, self.sender.send(to, frame.encode())).await;
-            if let Err(error) = sent.unwrap_or_else(|_| Err(format!("timed out after {limit:?}").into())) {
-                self.with_peer(to, |peer| peer.lose(Reason::Disconnected));
+            if let Err(error) = self.send_frame(to, outgoing).await {
                 failures += 1;
                 if failures.is_power_of_two() {
-                    let node = self.context.local.node;
-                    warn!(%node, peer = %to, %error, failures, "cannot send on the channel; reconnecting");
+                    warn!(node = %self.context.local.node, peer = %to, failures, "{error}; reconnecting");
                 }
+                self.with_peer(to, |peer| {
+                    peer.lose(Reason::Disconnected);
+                    peer.last_error = Some(error);
+                });
             }
             consume_budget().await;
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Option<BTreeMap<NodeId, Peer>>> {
-        self.peers.lock().unwrap_or_else(PoisonError::into_inner)
+    async fn send_frame(&self, to: NodeId, outgoing: Outgoing) -> Result<(), String> {
+        let limit = self.context.config.loss_timeout;
+        let frame = outgoing.frame.encode();
+        let len = frame.len() + self.route.overhead();
+        let cause = match timeout(limit, self.route.send(to, &outgoing.address, frame)).await {
+            Ok(Ok(())) => return Ok(()),
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => format!("timed out after {limit:?}"),
+        };
+        // The channel has carried the small frames of the handshake before any frame with data.
+        let has_data = !outgoing.frame.fragments.is_empty();
+        let advice = if has_data { " (if that is too large for it, lower `frame_bytes_max`)" } else { "" };
+        Err(format!("cannot send a frame of {len} bytes on the channel{advice}: {cause}"))
     }
-}
 
-/// Ends pending calls however the reader stops, even by a panic in the [`Receiver`].
-struct CloseOnDrop<'a>(&'a Node);
-
-impl Drop for CloseOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.close();
+    fn lock(&self) -> MutexGuard<'_, Option<Table>> {
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// How many events a slow subscriber may be behind.
 const EVENTS_KEPT: usize = 256;
-const SUSPENDED_MAX: usize = 4096;

@@ -41,6 +41,10 @@ impl Outbox {
         count == 0 || (count < config.queue_messages && bytes.saturating_add(len) <= config.queue_bytes)
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.current.is_none() && self.cancels.is_empty() && self.packets.is_empty()
+    }
+
     pub(super) fn response_bytes(&self) -> usize {
         self.responses.bytes
     }

@@ -11,8 +11,8 @@ use tokio::sync::Notify;
 
 use super::Config;
 use super::connection::{Arrival, Connection, Reply, Task};
-use super::frame::{Content, End, Frame};
-use crate::{Message, NodeIdentity, PeerEvent, PeerEventSender, Reason, SendError};
+use super::frame::{End, Fragment, Frame, Header};
+use crate::{Access, Message, NodeIdentity, PeerEvent, PeerEventSender, Reason, SendError};
 
 /// What the peers of a node share.
 pub(super) struct Context {
@@ -36,18 +36,40 @@ pub(super) enum Kept {
     Always,
 }
 
+/// What the channel says about the sender of a frame.
+pub(super) struct Origin {
+    pub(super) access: Access,
+    /// The return address, on a channel that routes by address.
+    pub(super) reply_to: Option<Arc<str>>,
+}
+
+pub(super) struct Outgoing {
+    pub(super) frame: Frame,
+    pub(super) address: Arc<str>,
+}
+
 pub(super) struct Peer {
     pub(super) connection: Connection,
     pub(super) kept: Kept,
+    /// The level of all frames that this peer accepts.
+    pub(super) access: Access,
+    /// Why the latest failed send has failed.
+    pub(super) last_error: Option<String>,
     /// Wakes the writer.
     pub(super) wake: Arc<Notify>,
     context: Arc<Context>,
     node: NodeId,
+    /// The address with which the peer was added. A channel that routes by ID ignores it.
+    address: Arc<str>,
+    /// The return address of the peer's latest frame. It counts until the connection ends, because the peer may have moved.
+    reply_to: Option<Arc<str>>,
     local: End,
     /// Ticks since the last frame of the connection, or since the handshake began.
     silence: u32,
     /// The end to ping next.
     ping: Option<End>,
+    /// Whether the last frame was a ping.
+    has_pinged: bool,
     owes_pong: bool,
     _writer: Task,
 }
@@ -56,23 +78,44 @@ impl Peer {
     pub(super) fn new(
         context: Arc<Context>,
         node: NodeId,
-        kept: Kept,
+        address: Arc<str>,
+        access: Access,
         wake: Arc<Notify>,
         writer: Task,
     ) -> Self {
         let local = End { node: context.local.node, boot: context.local.boot, epoch: context.next_number() };
-        let (connection, ping) = (Connection::default(), Some(End { node, ..End::default() }));
         Self {
-            connection,
-            kept,
+            connection: Connection::default(),
+            kept: Kept::WhileReachable,
+            access,
+            last_error: None,
             wake,
             context,
             node,
+            address,
+            reply_to: None,
             local,
             silence: 0,
-            ping,
+            ping: Some(End { node, ..End::default() }),
+            has_pinged: false,
             owes_pong: false,
             _writer: writer,
+        }
+    }
+
+    /// Where the next frame goes.
+    pub(super) fn address(&self) -> Arc<str> {
+        self.reply_to.as_ref().unwrap_or(&self.address).clone()
+    }
+
+    /// A working connection stays where it is.
+    pub(super) fn set_address(&mut self, address: &str) {
+        if *self.address == *address {
+            return;
+        }
+        self.address = address.into();
+        if self.connection.remote.is_none() {
+            self.reply_to = None;
         }
     }
 
@@ -115,62 +158,92 @@ impl Peer {
     /// Drops the connection, and refuses messages until there is a new one.
     pub(super) fn lose(&mut self, why: Reason) {
         if let Some((remote, _)) = self.connection.remote {
-            self.context.events.tell(PeerEvent::Down { peer: self.identity(remote), why });
+            self.emit(PeerEvent::Down { peer: self.identity(remote), why });
         }
         std::mem::take(&mut self.connection).close(why);
         self.local.epoch = self.context.next_number();
-        (self.silence, self.ping, self.owes_pong) = (TICKS_PER_TIMEOUT, None, false);
+        self.silence = TICKS_PER_TIMEOUT;
+        self.reply_to = None;
+        self.ping = None;
+        self.owes_pong = false;
     }
 
-    pub(super) fn next_frame(&mut self) -> Option<Frame> {
+    pub(super) fn next_frame(&mut self) -> Option<Outgoing> {
         let config = &self.context.config;
-        let (to, content) = if let Some(to) = self.ping.take() {
-            (to, Content::Ping)
-        } else if let Some(fragment) = self.connection.next_fragment(config) {
-            (self.remote(), Content::Fragment(fragment))
-        } else if self.owes_pong || self.connection.owes_ack() {
-            (self.remote(), Content::Pong)
-        } else {
+        let offset = self.connection.sent;
+        // A ping of version 1 has no room for data, so pings and data take turns.
+        let reads_batches = self.connection.reads_batches;
+        let is_turn_of_ping = self.ping.is_some() && !reads_batches && !self.has_pinged;
+        let fragments = if is_turn_of_ping { Vec::new() } else { self.connection.next_fragments(config) };
+        let ping = if reads_batches || fragments.is_empty() { self.ping.take() } else { None };
+        if ping.is_none() && fragments.is_empty() && !self.owes_pong && !self.connection.owes_ack() {
             return None;
-        };
+        }
+        self.has_pinged = ping.is_some();
         // Any frame answers a ping.
         self.owes_pong = false;
-        let (offset, ack) = self.connection.stamp(&content);
-        let (cluster, body_max) = (config.cluster, config.body_max as u32);
-        Some(Frame { cluster, from: self.local, to, offset, ack, body_max, content })
+        let header = Header {
+            cluster: config.cluster,
+            from: self.local,
+            to: ping.unwrap_or(self.remote()),
+            offset,
+            ack: self.connection.acknowledge(),
+            body_max: config.body_max as u32,
+            is_ping: ping.is_some(),
+        };
+        Some(Outgoing { frame: Frame { header, fragments }, address: self.address() })
     }
 
-    pub(super) fn receive(&mut self, frame: Frame) -> Option<Arrival> {
+    pub(super) fn receive(
+        &mut self,
+        header: &Header,
+        fragment: Option<Fragment>,
+        origin: &Origin,
+    ) -> Option<Arrival> {
+        assert_eq!(origin.access, self.access, "a connection has one access level");
         self.wake.notify_one();
         match self.connection.remote {
-            Some((remote, _)) if remote.boot != frame.from.boot => self.reconnect(Reason::PeerRestarted),
-            Some((remote, _)) if remote.epoch < frame.from.epoch => self.reconnect(Reason::Disconnected),
+            Some((remote, _)) if remote.boot != header.from.boot => self.reconnect(Reason::PeerRestarted),
+            Some((remote, _)) if remote.epoch < header.from.epoch => self.reconnect(Reason::Disconnected),
             // Sent before this connection was made.
-            Some((remote, _)) if remote != frame.from || frame.to != self.local => return None,
+            Some((remote, _)) if remote != header.from || header.to != self.local => return None,
             _ => {}
         }
-        if frame.to != self.local {
-            self.ping = Some(frame.from);
+        self.reply_to.clone_from(&origin.reply_to);
+        if header.to != self.local {
+            self.ping = Some(header.from);
             return None;
         }
         if self.connection.remote.is_none() {
-            self.connection.remote = Some((frame.from, frame.body_max as usize));
-            self.context.events.tell(PeerEvent::Up { peer: self.identity(frame.from) });
-            (self.ping, self.owes_pong) = (None, true);
+            self.connection.remote = Some((header.from, header.body_max as usize));
+            self.emit(PeerEvent::Up { peer: self.identity(header.from) });
+            // The greeting completes the peer's handshake.
+            self.ping = None;
         }
         self.silence = 0;
-        self.owes_pong |= matches!(frame.content, Content::Ping);
-        self.connection.receive(frame, &self.context.config).unwrap_or_else(|why| {
-            self.reconnect(why);
-            None
-        })
+        self.owes_pong |= header.is_ping;
+        match self.connection.receive(header, fragment, self.access, &self.context.config) {
+            Ok(arrival) => arrival,
+            Err(why) => {
+                self.reconnect(why);
+                None
+            }
+        }
     }
 
     /// Drops the connection to a peer that is alive. New messages wait for the next one.
     fn reconnect(&mut self, why: Reason) {
         tracing::info!(node = %self.local.node, peer = %self.node, %why, "connection reset; reconnecting");
         self.lose(why);
-        (self.silence, self.ping) = (0, Some(self.remote()));
+        self.silence = 0;
+        self.ping = Some(self.remote());
+    }
+
+    /// Clients cause no events, because nothing can be sent to them.
+    fn emit(&self, event: PeerEvent) {
+        if self.access == Access::Member {
+            self.context.events.tell(event);
+        }
     }
 
     fn remote(&self) -> End {

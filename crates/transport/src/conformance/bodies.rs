@@ -80,7 +80,8 @@ async fn answers_of_every_length_arrive_whole(cluster: &mut dyn Cluster) -> Verd
             if len > one.body_max() {
                 continue;
             }
-            let answer = answered(&*one, to, Ask::Sized.message(len as u64, "").on_lane(lane)).await?;
+            let answer = answered(&*one, to, Ask::Sized.message(len as u64, "").on_lane(lane)).await;
+            let answer = answer.map_err(|error| format!("asking for a response of {len} bytes: {error}"))?;
             ensure(answer == pattern(len), || format!("a response of {len} bytes was altered in transit"))?;
         }
     }
@@ -207,6 +208,16 @@ fn oversized(one: &dyn Transport) -> Result<(Body, usize), super::Stop> {
     Ok((vec![1; max + 1].into(), max))
 }
 
+/// The breach of a transport that has carried a body over its limit.
+fn carried(what: &str, one: &dyn Transport) -> super::Stop {
+    let max = one.body_max();
+    let mut breach = format!("{what} over the limit of {max} bytes was accepted");
+    if max == BODY_MAX_LEAST && one.wrapped().is_none() {
+        breach.push_str("; that limit is the default, so implement `body_max`, or `wrapped` in a wrapper");
+    }
+    breach.into()
+}
+
 async fn an_oversized_message_is_handed_back(cluster: &mut dyn Cluster) -> Verdict {
     let (one, _two, to) = pair(cluster);
     let (body, max) = oversized(&*one)?;
@@ -217,7 +228,7 @@ async fn an_oversized_message_is_handed_back(cluster: &mut dyn Cluster) -> Verdi
             Err(error) => {
                 return Err(format!("expected TooLarge with the original message, got: {error}").into());
             }
-            Ok(()) => return Err("an oversized message was accepted".into()),
+            Ok(()) => return Err(carried("a message", &*one)),
         }
     }
     Ok(())
@@ -229,6 +240,9 @@ async fn an_oversized_call_is_refused(cluster: &mut dyn Cluster) -> Verdict {
     let _registered = register(&*two, answerer)?;
     let (body, max) = oversized(&*one)?;
     let ended = call(&*one, to, Ask::Echo.message(1, body)).await;
+    if let Some(Ok(_)) = ended {
+        return Err(carried("a request", &*one));
+    }
     let expected = Err(CallError::TooLarge { len: max + 1, max });
     ensure(ended.as_ref() == Some(&expected), || format!("expected TooLarge, got {ended:?}"))?;
     reach(&*one, to).await;
@@ -269,8 +283,11 @@ async fn an_oversized_answer_harms_only_its_call(cluster: &mut dyn Cluster) -> V
         )));
     }
     let oversized = || Ask::Sized.message(body.len() as u64, "");
-    let ended = call(&*one, to, oversized()).await;
-    ensure(matches!(ended, Some(Err(_))), || "an answer over the limit was not refused".to_owned())?;
+    match call(&*one, to, oversized()).await {
+        Some(Err(_)) => {}
+        Some(Ok(_)) => return Err(carried("a response", &*one)),
+        None => return Err("a call whose response is over the limit did not end".into()),
+    }
     let mut under_way = begin(&*one, to, Ask::Stick.message(2, ""), &mut answering.begun).await?;
     let _ = call(&*one, to, oversized()).await;
     let harmed = poll_once(&mut under_way).await;

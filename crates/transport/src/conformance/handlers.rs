@@ -143,14 +143,18 @@ impl Handler for Recorder {
             self.overlaps.fetch_add(1, Ordering::SeqCst);
         }
         if self.pace == Pace::Lingering {
-            for _ in 0..LINGER_TURNS {
-                std::thread::yield_now();
-            }
+            linger();
         }
         // An error, here and below, only means that the case has ended.
         let _ = self.messages.send((from, message));
         inside.fetch_sub(1, Ordering::SeqCst);
     }
+}
+
+/// Blocks the thread for a moment. It waits instead of yielding, because each yield costs a time slice on a busy machine.
+fn linger() {
+    let (_never_sends, silent) = std::sync::mpsc::channel::<()>();
+    let _ = silent.recv_timeout(LINGER);
 }
 
 /// Blocks delivery until its [`Hold`] is dropped. Otherwise a fast receiver could keep a queue from filling.
@@ -279,7 +283,7 @@ impl Drop for TellOnDrop {
     }
 }
 
-/// Some hundred microseconds.
-const LINGER_TURNS: usize = 1000;
+/// In real time.
+const LINGER: Duration = Duration::from_millis(2);
 /// In real time.
 const HOLD_MAX: Duration = Duration::from_secs(1);

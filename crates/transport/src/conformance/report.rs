@@ -1,9 +1,12 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use super::workload::{CannotCarry, Workload};
+
 /// The results of a conformance run.
 ///
-/// `Display` prints one line per case, starting with `kept` (passed), `BROKEN` (failed) or `n/a` (skipped).
+/// `Display` prints one line per case, starting with `kept` (passed), `BROKEN` (failed) or `n/a` (skipped). After a run of
+/// [`Revision::V2`](super::Revision::V2) or later, it ends with one line per [`Workload`], starting with `carries` or `CANNOT carry`.
 #[derive(Clone, Debug, Default)]
 #[must_use = "call `assert_kept` or inspect the report"]
 pub struct Report {
@@ -53,6 +56,27 @@ impl Report {
         self.breaches().map(|outcome| outcome.clause).collect()
     }
 
+    /// Checks that the transport keeps each clause that a workload relies on.
+    ///
+    /// Use it instead of [`assert_kept`](Self::assert_kept) for a transport that has no addresses on purpose.
+    ///
+    /// # Errors
+    ///
+    /// The first such clause that is broken, or else the first that this run did not test.
+    pub fn carries(&self, workload: Workload) -> Result<(), CannotCarry> {
+        if let Some(outcome) = self.breaches().find(|outcome| workload.needs(outcome.clause)) {
+            return Err(CannotCarry { workload, clause: outcome.clause, breach: outcome.breach.clone() });
+        }
+        match numbers().find(|clause| workload.needs(*clause) && !self.has_tested(*clause)) {
+            Some(clause) => Err(CannotCarry { workload, clause, breach: None }),
+            None => Ok(()),
+        }
+    }
+
+    fn has_tested(&self, clause: u8) -> bool {
+        self.outcomes.iter().any(|outcome| outcome.clause == clause)
+    }
+
     /// Asserts that the run passed. Skipped cases are ignored; print the report to see them.
     ///
     /// # Panics
@@ -79,6 +103,15 @@ impl fmt::Display for Report {
                 (None, None) => writeln!(f, "kept    clause {number:2}: {name}")?,
             }
         }
+        // A partial run proves nothing about a workload.
+        if numbers().all(|clause| self.has_tested(clause)) {
+            for workload in Workload::ALL {
+                match self.carries(*workload) {
+                    Ok(()) => writeln!(f, "carries {workload}")?,
+                    Err(error) => writeln!(f, "CANNOT carry {workload}: {}", error.reason())?,
+                }
+            }
+        }
         Ok(())
     }
 }
@@ -90,7 +123,11 @@ pub fn clause(number: u8) -> Option<&'static str> {
     CLAUSES.get(index).copied()
 }
 
-const CLAUSES: [&str; 20] = [
+fn numbers() -> impl Iterator<Item = u8> {
+    1..=CLAUSES.len() as u8
+}
+
+const CLAUSES: [&str; 23] = [
     "the local identity never changes, and is the one that peers see",
     "a node that is not a peer is refused as unknown",
     "a message arrives as it was sent, where it was sent, or not at all",
@@ -111,4 +148,7 @@ const CLAUSES: [&str; 20] = [
     "Up precedes Down, both carry the boot ID, and new subscribers get the current state",
     "a call beyond the limit is refused as overloaded, without affecting other protocols",
     "higher-priority lanes overtake messages queued on lower ones",
+    "a peer's advertised address makes it reachable, and is kept until it is removed",
+    "dialling a peer's advertised address returns its ID, and each dial ends",
+    "queued messages do not each wait for a round trip",
 ];

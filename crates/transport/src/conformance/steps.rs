@@ -71,7 +71,11 @@ pub(super) async fn answer(
             Err(_) => {}
         }
     }
-    Err(format!("no answer came to {TRIES} calls; the last error was {last:?}"))
+    let unanswered = format!("no answer came to {TRIES} calls of {} bytes", message.body.len());
+    Err(match last {
+        Some(error) => format!("{unanswered}; the last error was: {error}"),
+        None => unanswered,
+    })
 }
 
 /// Retries a call until it returns a successful response.
@@ -104,7 +108,11 @@ pub(super) async fn arrive(
             return found;
         }
     }
-    Err(format!("a message didn't arrive in {TRIES} attempts; the last refusal was {last:?}"))
+    let lost = format!("a message of {} bytes did not arrive in {TRIES} attempts", message.body.len());
+    Err(match last {
+        Some(error) => format!("{lost}; the last error was: {error}"),
+        None => lost,
+    })
 }
 
 /// Calls until the peer returns any response. Gives up sooner on hanging calls than on connection errors.

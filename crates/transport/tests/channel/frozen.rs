@@ -1,4 +1,4 @@
-//! The bytes of each kind of frame, as release 0.1.3 sends them. A change needs a new format version.
+//! The bytes of each kind of frame, as release 0.1.3 sends them and as later ones add them. A change needs a new format version.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,6 +11,7 @@ use quorate_transport::{
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
+use super::bus::{Bus, is_greeting, without_greeting};
 use super::{Broker, ONE, SECOND, TWO, message, serve};
 use crate::support::broken::locked;
 
@@ -34,7 +35,12 @@ impl Handler for Unhelpful {
 async fn each_kind_of_frame_is_frozen() {
     let broker = Broker::default();
     let (tap, mut frames) = mpsc::unbounded_channel();
-    broker.filter(move |_, _, frame| {
+    broker.filter(move |from, _, frame| {
+        // Node 1 has a request to send, so in that release it needs no pong to complete the handshake.
+        if from == ONE && is_greeting(&frame) {
+            return vec![];
+        }
+        let frame = without_greeting(frame);
         tap.send(frame.clone()).unwrap();
         vec![frame]
     });
@@ -59,11 +65,63 @@ async fn each_kind_of_frame_is_frozen() {
 
     let mut actual = Vec::new();
     while let Ok(frame) = frames.try_recv() {
-        actual.push(frame.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat());
+        actual.push(hex(&frame));
     }
     let expected = FRAMES.map(|frame| frame.replace(' ', ""));
     assert!(actual == expected, "the frames are now:\n{}\n", actual.join("\n"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn envelopes_greetings_and_batches_are_frozen() {
+    let bus = Bus::default();
+    let (tap, mut frames) = mpsc::unbounded_channel();
+    bus.filter(move |frame| {
+        tap.send(hex(&frame)).unwrap();
+        Some(frame)
+    });
+    let one = bus.start_at("a", ONE, |_| {});
+    let two = bus.start_at("b", TWO, |_| {});
+    let echo = serve(&two);
+    one.dial("b").await.unwrap();
+    sleep(SECOND / 10).await;
+    one.try_send(TWO, message(1).on_channel(8)).unwrap();
+    one.try_send(TWO, message(2).on_channel(9).on_lane(Lane::Control)).unwrap();
+    sleep(SECOND / 10).await;
+    assert_eq!(*locked(&echo.0), [9, 8]);
+
+    let actual: Vec<_> = std::iter::from_fn(|| frames.try_recv().ok()).collect();
+    let expected = ENVELOPES.map(|frame| frame.replace(' ', ""));
+    assert!(actual == expected, "the frames are now:\n{}\n", actual.join("\n"));
+}
+
+fn hex(frame: &[u8]) -> String {
+    frame.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat()
+}
+
+/// Each begins with the envelope's version, its kind and the return address.
+const ENVELOPES: [&str; 7] = [
+    // Node 1 at `a` asks who is at `b`.
+    "81 01 0161 0162",
+    // It is node 2 of cluster 1.
+    "81 02 0162 0100000000000000 0200000000000000 0162",
+    // The handshake.
+    "81 00 0161 01 00 0100000000000000 0100000000000000 0100000000000000 0100000000000000 \
+     0200000000000000 0000000000000000 0000000000000000 0000000000000000 0000000000000000 00004000",
+    "81 00 0162 01 00 0100000000000000 0200000000000000 0200000000000000 0100000000000000 \
+     0100000000000000 0100000000000000 0100000000000000 0000000000000000 0000000000000000 00004000",
+    // Each node's greeting says that it reads version 2.
+    "81 00 0161 01 02 0100000000000000 0100000000000000 0100000000000000 0100000000000000 \
+     0200000000000000 0200000000000000 0100000000000000 0000000000000000 0000000000000000 00004000 \
+     00 01 01 00 0000000000000000 ff00 0000000000000000 ffffffffffffffff 02",
+    "81 00 0162 01 02 0100000000000000 0200000000000000 0200000000000000 0100000000000000 \
+     0100000000000000 0100000000000000 0100000000000000 0000000000000000 6d00000000000000 00004000 \
+     00 01 01 00 0000000000000000 ff00 0000000000000000 ffffffffffffffff 02",
+    // Two messages in a frame of version 2, each after its length.
+    "81 00 0161 02 01 0100000000000000 0100000000000000 0100000000000000 0100000000000000 \
+     0200000000000000 0200000000000000 0100000000000000 6d00000000000000 6d00000000000000 00004000 \
+     20000000 00 01 01 00 0000000000000000 0080 0900000000000000 ffffffffffffffff 0707 \
+     1f000000 01 01 01 00 0000000000000000 0080 0800000000000000 ffffffffffffffff 07",
+];
 
 /// The first line has the version, the kind, the cluster and the sender. The second has the receiver, the offset, the
 /// acknowledgement and the size limit. The others have the fragment.

@@ -7,9 +7,9 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_core::{BootId, ClusterId, NodeId};
 use quorate_transport::{
-    Body, CallError, Handler, Incoming, MemoryConfig, MemoryNetwork, MemoryTransport, Message, NodeIdentity,
-    PeerEvent, PeerEventSender, PeerEvents, ProtocolId, RegisterError, Registration, SendError, Status,
-    Transport, conformance,
+    AddressError, Body, CallError, Handler, Incoming, MemoryConfig, MemoryNetwork, MemoryTransport, Message,
+    NodeIdentity, PeerEvent, PeerEventSender, PeerEvents, ProtocolId, RegisterError, Registration, SendError,
+    Status, Transport, conformance,
 };
 use tokio::sync::Notify;
 
@@ -59,6 +59,18 @@ pub(crate) trait Hooks: Send + Sync + 'static {
 
     fn body_max(&self, end: &End) -> usize {
         end.inner.body_max()
+    }
+
+    fn set_peer_address(&self, end: &End, peer: NodeId, address: &str) -> Result<(), AddressError> {
+        end.inner.set_peer_address(peer, address)
+    }
+
+    fn has_peer_address(&self, end: &End, peer: NodeId) -> bool {
+        end.inner.has_peer_address(peer)
+    }
+
+    async fn dial(&self, end: &End, address: &str) -> Result<NodeId, AddressError> {
+        end.inner.dial(address).await
     }
 }
 
@@ -148,6 +160,22 @@ impl Transport for Broken {
 
     fn body_max(&self) -> usize {
         self.hooks.body_max(&self.end)
+    }
+
+    fn set_peer_address(&self, peer: NodeId, address: &str) -> Result<(), AddressError> {
+        self.hooks.set_peer_address(&self.end, peer, address)
+    }
+
+    fn has_peer_address(&self, peer: NodeId) -> bool {
+        self.hooks.has_peer_address(&self.end, peer)
+    }
+
+    async fn dial(&self, address: &str) -> Result<NodeId, AddressError> {
+        self.hooks.dial(&self.end, address).await
+    }
+
+    fn wrapped(&self) -> Option<&dyn Transport> {
+        Some(&*self.end.inner)
     }
 }
 

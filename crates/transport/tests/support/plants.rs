@@ -3,6 +3,7 @@
 #[macro_use]
 mod hooks;
 
+mod addresses;
 mod calls;
 mod delivery;
 mod handlers;
@@ -31,6 +32,7 @@ pub(crate) fn all() -> Vec<Plant> {
         calls::plants(),
         handlers::plants(),
         life::plants(),
+        addresses::plants(),
     ]
     .into_iter()
     .flatten()
