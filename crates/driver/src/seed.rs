@@ -107,7 +107,24 @@ impl Listed {
     }
 }
 
+/// A seed cannot work, because the transport cannot dial.
+#[derive(Debug, thiserror::Error)]
+#[error("a seed needs `Transport::dial`, which the transport lacks; implement it, or `wrapped` in a wrapper")]
+pub struct MissingDial;
+
+/// Checks that a transport can contact a seed.
+///
+/// # Errors
+///
+/// If it does not implement `dial`.
+pub fn require_dial(transport: &dyn Transport) -> Result<(), MissingDial> {
+    if transport.can_dial() { Ok(()) } else { Err(MissingDial) }
+}
+
 /// Connects to an address, and has `introduce` ask the node there.
+///
+/// Some networks refuse to connect a node to itself. So the address that this node advertises is its own, unless another
+/// process answers there.
 pub async fn meet<I, E: ToString, F: Future<Output = Result<I, E>>>(
     transport: &dyn Transport,
     address: &str,
@@ -120,6 +137,11 @@ pub async fn meet<I, E: ToString, F: Future<Output = Result<I, E>>>(
             Err(error) => Answer::Silent(error.to_string()),
         },
         Err(AddressError::Refused { refusal: Refusal::Itself, .. }) => Answer::Itself,
+        Err(AddressError::Unreachable { .. } | AddressError::Invalid { .. })
+            if transport.advertised_address().as_deref() == Some(address) =>
+        {
+            Answer::Itself
+        }
         Err(error) => Answer::Silent(error.to_string()),
     }
 }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures_util::stream::{BoxStream, StreamExt};
 use quorate_core::{Fingerprint, Liveness, NodeId, Rng, Time};
 use quorate_driver::handle::{Events, Stop, Unhealthy, Watch};
+use quorate_driver::seed::require_dial;
 use quorate_driver::simulation::in_order;
 use quorate_driver::{Driver, Handle};
 use quorate_transport::Transport;
@@ -66,7 +67,7 @@ impl Membership {
     /// # Errors
     ///
     /// As for [`Config::validate`]. [`Error::Config`] if the transport advertises no address, or a wildcard such as
-    /// `0.0.0.0`. [`Error::Register`] if the transport is shut down or already has a `Membership`.
+    /// `0.0.0.0`, or if there are seeds and the transport cannot dial. [`Error::Register`] if the transport is shut down or already has a `Membership`.
     ///
     /// # Panics
     ///
@@ -79,6 +80,10 @@ impl Membership {
         let metadata = Metadata::new(config.metadata.clone());
         config.metadata = metadata.encode()?;
         let core = Swim::new(id, &address, config.clone(), Time::ZERO, Rng::from_seed(seed.finish()))?;
+        if core.seeds().next().is_some() {
+            require_dial(&*transport)
+                .map_err(|error| invalid("seeds", &config.seeds, format!("empty, because {error}")))?;
+        }
         let (driver, published) = SwimHost::start(transport, core, config)?;
         Ok(Self(Arc::new(Inner { id, driver, published, metadata: Mutex::new(metadata) })))
     }

@@ -6,6 +6,7 @@ use quorate_core::{Checkable, ClusterId, InvalidConfig, NodeId};
 use quorate_driver::handle::{
     Events, Handle, Observer, Publisher, Replicated, Stop, Task, Unhealthy, UnsafeToStop, Watch,
 };
+use quorate_driver::seed::require_dial;
 use quorate_net::Endpoint;
 use quorate_net::tls::Tls;
 use quorate_transport::Transport;
@@ -118,8 +119,9 @@ impl Cluster {
 
     /// Like [`start`](Self::start), on the transport that `connect` makes for this cluster and node.
     ///
-    /// The transport must support addresses and `dial`. It authenticates its peers itself, so the config must have no secrets.
-    /// `listen` and `advertise` are not used. Shut the transport down after the node.
+    /// The transport must support addresses and `dial`, as the [manual](super::manual::network#a-network-of-your-own) explains.
+    /// It authenticates its peers itself, so the config must have no secrets. `listen` and `advertise` are not used.
+    /// Shut the transport down after the node.
     ///
     /// ```
     /// use std::{convert::Infallible, sync::Arc};
@@ -140,7 +142,7 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// As for `start`, and if `connect` fails or its transport has other IDs.
+    /// As for `start`, and if `connect` fails, or its transport has other IDs or lacks `dial`.
     pub async fn start_with<F, E>(
         config: Config,
         connect: impl FnOnce(ClusterId, NodeId) -> F,
@@ -171,6 +173,7 @@ impl Cluster {
             );
             return Err(Error::start("the transport", text));
         }
+        require_dial(&*transport).map_err(|error| Error::start("the transport", error))?;
         Self::assemble(config, Resources { directory, transport }, None).await
     }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::{NodeId, StoreId};
 use quorate_driver::network::Network;
+use quorate_driver::seed::require_dial;
 use quorate_storage::error::{StartError, WireError};
 use quorate_transport::{AddressError, ProtocolId, Transport};
 use tokio::sync::mpsc;
@@ -49,6 +50,9 @@ impl Seeds {
         config: &Config,
         stored: Option<View>,
     ) -> Result<Found, StartError> {
+        if stored.is_none() && !matches!(self, Self::None) {
+            require_dial(&**transport).map_err(|error| StartError::Formation(error.to_string()))?;
+        }
         let view = match (self, stored) {
             (Self::None, _) => config.view.clone(),
             (_, Some(view)) => view,

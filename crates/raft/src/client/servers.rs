@@ -90,6 +90,10 @@ impl Servers {
     pub fn from_seed(transport: Arc<dyn Transport>, seed: impl AsRef<str>) -> Result<Self, InvalidConfig> {
         let seeds = Seed::new(&seed, 1).addresses;
         InvalidConfig::require(!seeds.is_empty(), "seed", seed.as_ref(), "at least one name or address")?;
+        if let Err(error) = quorate_driver::seed::require_dial(&*transport) {
+            let allowed = format_args!("replaced by a list of the servers, because {error}");
+            return Err(InvalidConfig::new("seed", seed.as_ref(), allowed));
+        }
         for seed in &seeds {
             transport.check_peer_address(seed).map_err(|error| undialable("seed", seed, &error))?;
         }

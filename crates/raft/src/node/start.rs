@@ -153,6 +153,9 @@ async fn run(
     let snapshot = recovered.snapshot.as_ref().map_or(0, |snapshot| snapshot.last.index);
     if recovered.latest_membership().is_none() && storage.damage.is_none() {
         repeated.map_or_else(|| addresses::check_config(links.as_ref(), &config), Err)?;
+        if let Some(links) = &seed_links {
+            seed::check_dial(&config, links)?;
+        }
     } else if let Some(error) = repeated {
         tracing::error!(node = %config.node, %error, "invalid member list; using the ID's last address");
     }

@@ -96,6 +96,15 @@ pub(crate) fn check(config: &Config, links: &dyn Links) -> Result<Option<Transpo
     links.transport_links().filter(|_| links.supports_envelopes()).map(Some).ok_or_else(unsupported)
 }
 
+/// Checks that an empty node can find its cluster. A member may still reach its peers by their IDs.
+pub(crate) fn check_dial(config: &Config, links: &TransportLinks) -> Result<(), StartError> {
+    let Some(seed) = &config.seed else { return Ok(()) };
+    quorate_driver::seed::require_dial(&**links.transport()).map_err(|error| StartError::UnusableSeed {
+        address: seed.addresses.join(","),
+        reason: error.to_string(),
+    })
+}
+
 impl Seeding {
     pub(crate) fn start(
         config: &Config,

@@ -1,0 +1,106 @@
+//! Whatever takes a seed refuses a transport without `dial` at once.
+
+use std::convert::Infallible;
+use std::fmt::Display;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use quorate::cluster::{Client, Cluster, Config};
+use quorate::membership::{self, Membership};
+use quorate::raft::{self, Node, storage::Memory};
+use quorate::replication::quorum::{self, MemoryStorage, Store};
+use quorate::transport::error::RegisterError;
+use quorate::transport::memory::MemoryTransport;
+use quorate::transport::{
+    CallError, ClusterId, Handler, MemoryNetwork, Message, NodeId, NodeIdentity, ProtocolId, Registration,
+    SendError, Transport,
+};
+use tokio::time::Instant;
+
+use crate::fixture::{Counter, soon};
+
+const SEED: &str = "memory:1,memory:2,memory:3";
+const ONE: NodeId = NodeId::new(1);
+
+/// Has the four required methods, and perhaps an address.
+struct Bare {
+    inner: MemoryTransport,
+    address: Option<String>,
+}
+
+#[async_trait]
+impl Transport for Bare {
+    fn local(&self) -> &NodeIdentity {
+        self.inner.local()
+    }
+
+    fn try_send(&self, to: NodeId, message: Message) -> Result<(), SendError> {
+        self.inner.try_send(to, message)
+    }
+
+    async fn call(&self, to: NodeId, message: Message) -> Result<Bytes, CallError> {
+        self.inner.call(to, message).await
+    }
+
+    fn register(
+        &self,
+        protocol: ProtocolId,
+        handler: Arc<dyn Handler>,
+    ) -> Result<Registration, RegisterError> {
+        self.inner.register(protocol, handler)
+    }
+
+    fn advertised_address(&self) -> Option<String> {
+        self.address.clone()
+    }
+}
+
+fn bare(cluster: ClusterId, node: NodeId) -> Arc<dyn Transport> {
+    Arc::new(Bare { inner: MemoryNetwork::new(cluster).join(node), address: None })
+}
+
+#[track_caller]
+fn assert_names_dial<T>(result: Result<T, impl Display>) {
+    let Err(error) = result else { panic!("the transport was accepted") };
+    assert!(error.to_string().contains("a seed needs `Transport::dial`"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_and_its_client_name_the_missing_method() {
+    let directory = tempfile::tempdir().unwrap();
+    let config = Config::new("test", directory.path(), SEED, "");
+    let connect = async |cluster, node| Ok::<_, Infallible>(bare(cluster, node));
+    assert_names_dial(Cluster::start_with(config, connect).await);
+
+    let client = Client::with_transport(bare(ClusterId::new(1), ONE), SEED);
+    assert_names_dial(client.kv("kv"));
+    assert_names_dial(client.sharded::<crate::fixture::Counters>());
+    assert_names_dial(client.discovery());
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_protocol_with_a_seed_names_the_missing_method() {
+    let began = Instant::now();
+    let transport = || bare(ClusterId::new(1), ONE);
+    let config = raft::Config::new(ONE).seed(raft::Seed::new(SEED, 3));
+    assert_names_dial(Node::start(config, Memory::new(1), Counter::<true>::default(), transport()).await);
+
+    let store =
+        || Store::builder(transport(), MemoryStorage::drawn().unwrap(), quorum::Config::for_node(ONE));
+    assert_names_dial(store().seed(quorum::Seed::new(SEED, 3)).start().await);
+    assert_names_dial(store().seeds(["memory:2"]).start().await);
+
+    let inner = MemoryNetwork::new(ClusterId::new(1)).join(ONE);
+    let advertising = Arc::new(Bare { address: inner.advertised_address(), inner });
+    assert_names_dial(Membership::start(advertising, membership::Config::default().with_seeds(["memory:2"])));
+    assert!(began.elapsed().is_zero());
+}
+
+#[tokio::test(start_paused = true)]
+async fn raft_with_a_list_of_members_needs_no_dial() {
+    let config = raft::Config::new(ONE).members([(ONE, "memory:1")]);
+    let transport = bare(ClusterId::new(1), ONE);
+    let node = Node::start(config, Memory::new(1), Counter::<true>::default(), transport).await.unwrap();
+    assert_eq!(soon(node.propose(2)).await.unwrap(), 2);
+}
