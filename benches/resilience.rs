@@ -1,7 +1,7 @@
 //! The CPU cost of a successful call under each resilience policy, versus other crates.
 //!
-//! Each crate reads the clock that it recommends; ours is `QuantaClock`. The `system-clock` rows use `SystemClock`
-//! instead, and are compared with reading that clock alone.
+//! Each peer reads the clock that it has by default. The `default-clock` rows call `check_now`, which needs no feature. The
+//! other rows name the clock that they pass in.
 
 use std::convert::Infallible;
 use std::future::{Ready, ready};
@@ -29,6 +29,7 @@ fn main() {
         ("breaker", breakers as fn()),
         ("window", windows),
         ("limiter", limiters),
+        ("default-clock", default_clocks),
         ("permits", permits),
         ("pipeline", pipelines),
     ] {
@@ -82,6 +83,7 @@ fn breaker(window: Window) -> Breaker {
 
 const CALLS: Window = Window::Calls(100);
 const SECONDS: Window = Window::Time { span: Duration::from_secs(60), slices: 60 };
+const GOVERNOR: &str = "governor-0.10.4";
 const RECLOSER: &str = "recloser-1.4.0";
 const FAILSAFE: &str = "failsafe-1.3.0";
 const TOWER_RESILIENCE: &str = "tower-resilience-circuitbreaker-0.14.0";
@@ -194,7 +196,6 @@ fn windows() {
 fn limiters() {
     use governor::clock::QuantaClock as GovernorClock;
     use governor::{Quota as GovernorQuota, RateLimiter as Governor};
-    const GOVERNOR: &str = "governor-0.10.4";
     let many = std::num::NonZeroU32::new(4_000_000_000).expect("it isn't zero");
     let governor_quota = GovernorQuota::per_second(many);
     let governor = Governor::direct_with_clock(governor_quota, GovernorClock::default());
@@ -210,7 +211,6 @@ fn limiters() {
         let run = |number| keep(limiter.check(given(number)));
         compare("limiter/now-given", threads, GOVERNOR, run, governed);
         compare("limiter/quanta-clock", threads, GOVERNOR, |_| keep(limiter.check(quanta.now())), governed);
-        compare_with_clock("limiter/system-clock", threads, |_| keep(limiter.check(SystemClock.now())));
         let run = |number| keep(keyed.check(given(number), &7_u64));
         compare("keyed/hot/now-given", threads, GOVERNOR, run, hot);
         let run = |_| keep(keyed.check(quanta.now(), &7_u64));
@@ -219,6 +219,47 @@ fn limiters() {
         compare("keyed/10000/now-given", threads, GOVERNOR, run, cold);
         let run = |number: u64| keep(keyed.check(quanta.now(), &(number * 7_919 % 10_000)));
         compare("keyed/10000/quanta-clock", threads, GOVERNOR, run, cold);
+    }
+}
+
+/// Both crates' rate limiters with their default features.
+fn default_clocks() {
+    use std::num::NonZeroU32;
+
+    use governor::{Quota as GovernorQuota, RateLimiter as Governor};
+
+    const MANY: u32 = 4_000_000_000;
+    let quotas = |rate: u32, burst: u32| {
+        let positive = |number| NonZeroU32::new(number).expect("it isn't zero");
+        let theirs = GovernorQuota::per_second(positive(rate)).allow_burst(positive(burst));
+        (Quota::per_second(rate, burst).expect("the quota is right"), theirs)
+    };
+    // Governor keeps whole nanoseconds for each permit, so this is its highest rate.
+    let admitting = quotas(1_000_000_000, MANY);
+    for threads in [1, 2] {
+        for (name, (ours, theirs)) in [
+            ("admitted", admitting),
+            ("rejected", quotas(1_000, 100)),
+            ("rejected/burst=1", quotas(1_000, 1)),
+        ] {
+            let limiter = RateLimiter::new(ours);
+            let governor = Governor::direct(theirs);
+            let name = format!("limiter/default-clock/{name}");
+            compare(&name, threads, GOVERNOR, |_| keep(limiter.check_now()), |_| keep(governor.check()));
+        }
+
+        let limiter = RateLimiter::new(admitting.0);
+        let governor = Governor::direct(admitting.1);
+        let run = |_| keep(limiter.check(SystemClock.now()));
+        compare("limiter/system-clock", threads, GOVERNOR, run, |_| keep(governor.check()));
+
+        let keyed = KeyedLimiter::new(admitting.0, 10_000, 7).expect("the number is in range");
+        let governor = Governor::keyed(admitting.1);
+        let key = |number: u64| number * 7_919 % 10_000;
+        let run = |number| keep(keyed.check_now(&key(number)));
+        compare("keyed/10000/default-clock", threads, GOVERNOR, run, |number| {
+            keep(governor.check_key(&key(number)))
+        });
     }
 }
 

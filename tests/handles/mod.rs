@@ -16,6 +16,7 @@ mod partition;
 mod quorum;
 mod raft;
 mod recorder;
+mod resilience;
 mod runtime;
 mod sharded;
 mod stalls;

@@ -23,6 +23,8 @@ mod jobs;
 #[cfg(feature = "kv-redb")]
 mod backups;
 mod calls;
+#[cfg(feature = "resilience-distributed")]
+mod rate_limits;
 
 mod agreement;
 mod config;

@@ -7,6 +7,7 @@ use quorate::cluster::{Client, Cluster, Config, Error, Handle, Job, TestCluster}
 use quorate::core::Schema;
 use quorate::kv::Member;
 use quorate::raft::{ApplyContext, SerdeStateMachine};
+use quorate::resilience::rate_limit::Quota;
 use quorate::transport::error::RpcError;
 use quorate::transport::{CallError, ProtocolId, Rpc};
 use serde::{Deserialize, Serialize};
@@ -179,4 +180,38 @@ async fn an_application_that_does_not_end_is_cancelled() {
     let stopping = node.stopping();
     let (result, ..) = tokio::join!(node.run_until(pending::<()>()), stopping, node.shutdown());
     assert!(matches!(result, Err(Error::NotDrained)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_members_share_a_rate_limit() {
+    let quota = Quota::new(1, 3_600 * SECOND, 6).unwrap();
+    let start = async move |node: &Cluster| {
+        assert!(matches!(node.rate_limiter("api", quota).await, Err(Error::Members { .. })));
+        node.state_machine("total", Total::default()).await?;
+        node.rate_limiter("api", quota).await
+    };
+    let mut cluster = TestCluster::start(3, start).await.unwrap();
+    sleep(SECOND).await;
+    let limiters = [0, 1, 2].map(|number| cluster.app(number).clone());
+    let mut admitted = 0;
+    for limiter in limiters.iter().cycle().take(30) {
+        assert_eq!(limiter.limiters().status().members.len(), 3);
+        admitted += u32::from(limiter.check("alice").await.is_ok());
+    }
+    assert_eq!(admitted, 6);
+    let node = cluster.node(0).clone();
+    let again = tokio::spawn(async move { node.rate_limiter("api", quota).await }).await.unwrap();
+    assert!(again.unwrap().check("alice").await.is_err());
+
+    // The limiters stop with their node, and the others fall back to their shares of its keys.
+    let key = (0_u64..).find(|key| limiters[0].owner(key) == cluster.node(2).node_id()).unwrap();
+    cluster.stop(2).await;
+    assert!(limiters[2].limiters().health().is_err_and(|why| why.is_stopped()));
+    let mut admitted = 0;
+    for _ in 0..10 {
+        admitted += u32::from(limiters[0].check(&key).await.is_ok());
+    }
+    assert_eq!(admitted, 2);
+    assert_eq!(limiters[0].limiters().status().problems.len(), 1);
+    cluster.shutdown().await;
 }

@@ -24,6 +24,7 @@
 //! assert!(rejected.retry_after.is_some_and(|after| after > Duration::from_secs(4)));
 //! ```
 
+mod async_call;
 mod config;
 mod count_window;
 mod passing;
@@ -55,7 +56,7 @@ use crate::{Clock, ConfigError, Rejected};
 /// A circuit breaker (Nygard, 2007): it rejects calls to a failing or slow dependency and probes for recovery.
 ///
 /// Call [`acquire`](Self::acquire) before each call and report the result to the [`BreakerPermit`]. Or use
-/// [`call`](Self::call), or [`Stages::breaker`](crate::Stages::breaker) in a pipeline. Report only the server's faults
+/// [`call`](Self::call), [`call_async`](Self::call_async), or [`Stages::breaker`](crate::Stages::breaker) in a pipeline. Report only the server's faults
 /// as failures; otherwise one client's bad requests can open the circuit for all.
 ///
 /// See the [module documentation](self#example) for an example.

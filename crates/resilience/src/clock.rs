@@ -20,6 +20,7 @@ mod manual;
 mod quanta;
 pub(crate) mod step;
 mod system;
+pub(crate) mod tick;
 #[cfg(feature = "tokio")]
 mod tokio;
 

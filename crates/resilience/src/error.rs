@@ -108,6 +108,7 @@ fn retry_advice(after: Option<Duration>) -> String {
 
 impl Rejected {
     /// Creates a rejection, for a custom [`Gate`](crate::Gate).
+    #[inline]
     pub const fn new(reason: RejectedBy, retry_after: Option<Duration>) -> Self {
         Self { reason, retry_after }
     }

@@ -63,6 +63,8 @@ pub use self::client::{ClientLayer, ClientService};
 pub use self::grpc::ByGrpcStatus;
 pub use self::load_shed::{LoadShedLayer, LoadShedService};
 pub use self::proxies::{InvalidNetwork, TrustedProxies};
+#[cfg(feature = "distributed")]
+pub use self::rate_limit::distributed::{DistributedRateLimitLayer, DistributedRateLimitService};
 pub use self::rate_limit::{RateLimitLayer, RateLimitService};
 pub use self::readiness::ReadinessEndpoint;
 pub use self::server_status::ByServerStatus;

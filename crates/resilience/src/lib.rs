@@ -1,16 +1,20 @@
 // The first definition of a label wins, so an item whose feature is off links to the table of features.
+#![cfg_attr(not(feature = "distributed"), doc = "[`distributed`]: #features")]
+#![cfg_attr(not(feature = "distributed"), doc = "[`DistributedLimiter`]: #features")]
 #![cfg_attr(not(feature = "http"), doc = "[`ClientLayer`]: #features")]
 #![cfg_attr(not(feature = "http"), doc = "[`http_middleware`]: #features")]
 #![cfg_attr(not(feature = "metrics"), doc = "[`MetricsObserver`]: #features")]
 #![cfg_attr(not(feature = "quanta"), doc = "[`QuantaClock`]: #features")]
 #![cfg_attr(not(feature = "tokio"), doc = "[`retry()`]: #features")]
 #![cfg_attr(not(feature = "tokio"), doc = "[`retry_if`]: #features")]
+#![cfg_attr(not(feature = "tokio"), doc = "[`retry_if_mut`]: #features")]
 #![cfg_attr(not(feature = "tokio"), doc = "[`TokioClock`]: #features")]
 #![cfg_attr(not(feature = "tonic"), doc = "[`ByGrpcStatus`]: #features")]
 #![cfg_attr(not(feature = "tower"), doc = "[`middleware`]: #features")]
 #![cfg_attr(not(feature = "tower"), doc = "[`PipelineLayer`]: #features")]
 //! [overload and retry storms]: manual::overload
 //! [HTTP services]: manual::http
+//! [distributed rate limits]: manual::distributed
 //! [configuration files]: manual::configuration
 //! [testing]: manual::testing
 //! [design]: manual::design
@@ -21,6 +25,7 @@
 //! [`Aimd`]: adaptive_concurrency::Aimd
 //! [`BoxCallError`]: pipeline::BoxCallError
 //! [`Breaker`]: circuit_breaker::Breaker
+//! [`Breaker::call_async`]: circuit_breaker::Breaker::call_async
 //! [`BreakerConfig::probes`]: circuit_breaker::BreakerConfig::probes
 //! [`Bulkhead`]: bulkhead::Bulkhead
 //! [bulkhead module]: bulkhead
@@ -34,10 +39,14 @@
 //! [`client_throttle`]: client_throttle
 //! [`ClientLayer`]: http_middleware::ClientLayer
 //! [`clock`]: clock
+//! [`coalesce`]: coalesce
+//! [`Coalescer`]: coalesce::Coalescer
 //! [`Codel`]: load_shed::Codel
 //! [`CubicLimiter`]: client_throttle::CubicLimiter
 //! [`Dagor`]: load_shed::Dagor
 //! [`Deadline`]: timeout::Deadline
+//! [`distributed`]: distributed
+//! [`DistributedLimiter`]: distributed::DistributedLimiter
 //! [`EndpointChanges`]: health::EndpointChanges
 //! [`events`]: events
 //! [`fallback`]: fallback
@@ -65,12 +74,14 @@
 //! [`QuantaClock`]: clock::QuantaClock
 //! [`rate_limit`]: rate_limit
 //! [`RateLimiter`]: rate_limit::RateLimiter
+//! [`RateLimiter::check_now`]: rate_limit::RateLimiter::check_now
 //! [`Readiness`]: health::Readiness
 //! [`Recorder`]: events::Recorder
 //! [`Registry`]: pipeline::Registry
 //! [`retry`]: mod@retry
 //! [`retry()`]: retry::retry()
 //! [`retry_if`]: retry::retry_if
+//! [`retry_if_mut`]: retry::retry_if_mut
 //! [`RetryBudget`]: retry::RetryBudget
 //! [`RetryConfig::total`]: retry::RetryConfig::total
 //! [`RetryPolicy`]: retry::RetryPolicy
@@ -103,6 +114,9 @@ pub mod bulkhead;
 pub mod circuit_breaker;
 pub mod client_throttle;
 pub mod clock;
+pub mod coalesce;
+#[cfg(feature = "distributed")]
+pub mod distributed;
 pub mod error;
 pub mod events;
 pub mod fallback;

@@ -1,10 +1,13 @@
-//! Overload, HTTP services, configuration files, testing and design.
+//! Overload, HTTP services, distributed rate limits, configuration files, testing and design.
 
 #[cfg_attr(any(not(doctest), feature = "serde"), doc = include_str!("../docs/configuration.md"))]
 pub mod configuration {}
 
 #[doc = include_str!("../docs/design.md")]
 pub mod design {}
+
+#[cfg_attr(any(not(doctest), feature = "distributed"), doc = include_str!("../docs/distributed.md"))]
+pub mod distributed {}
 
 /// [overload]: crate::manual::overload
 ///

@@ -3,6 +3,7 @@
 //! | Task | Type |
 //! |---|---|
 //! | Reject calls above a [`Quota`], globally or per key | [`RateLimiter`], [`KeyedLimiter`] |
+//! | Share a quota between all instances of a service | the module `distributed`, with the feature of that name |
 //! | Limit calls per sliding window | [`SlidingCounter`] (approximate), [`SlidingLog`] (exact) |
 //! | Delay calls above a quota | [`SharedThrottle`] (fair between tenants), [`PacedLimiter`] |
 //!

@@ -5,7 +5,7 @@
 //!
 //! With the `tokio` feature, `retry_if(|| fetch(), |error| error.is_timeout()).await` retries an async function and returns
 //! its own error. `retry` also reports why retries stopped. `RetryPolicy::run_if` and `run` do the same with your
-//! settings. The example drives one call's [`Attempts`] without a runtime.
+//! settings, and `retry_if_mut` lends `&mut self` to each attempt. The example drives one call's [`Attempts`] without a runtime.
 //!
 //! # Example
 //!
@@ -29,6 +29,8 @@
 //! ```
 
 mod after;
+#[cfg(feature = "tokio")]
+mod borrowing;
 mod budget;
 mod failure;
 mod pauses;
@@ -44,6 +46,8 @@ use std::time::Duration;
 use quorate_core::{Outcome, Time};
 use thiserror::Error;
 
+#[cfg(feature = "tokio")]
+pub use self::borrowing::{Borrowed, retry_if_mut};
 #[doc(alias("retry budget", "retry storm"))]
 pub use self::budget::RetryBudget;
 pub use self::budget::{Budget, BudgetConfig, Charge, Paid, ThrottleBudget, TokenBudget, TokenConfig};

@@ -4,6 +4,7 @@ mod fixture;
 
 mod adaptive;
 mod breaker;
+mod breaker_async;
 mod breaker_oracle;
 mod budget;
 mod budgets_in_use;
@@ -11,9 +12,13 @@ mod bulkhead;
 #[cfg(feature = "tokio")]
 mod busy_tasks;
 mod causes;
+mod check_now;
 mod clocks;
+mod coalesce;
 #[cfg(feature = "serde")]
 mod config_files;
+#[cfg(feature = "distributed")]
+mod distributed;
 mod ejection;
 mod extremes;
 mod health;

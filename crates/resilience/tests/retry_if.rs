@@ -4,6 +4,7 @@ use std::future::ready;
 use std::io::{self, ErrorKind};
 use std::rc::Rc;
 
+use quorate_resilience::retry::retry_if_mut;
 use quorate_resilience::{RetryConfig, RetryPolicy, retry_if};
 use tokio::time::{Instant, sleep};
 
@@ -69,4 +70,89 @@ async fn a_policy_keeps_its_attempts_and_budget() {
             Err(Some(attempts))
         );
     }
+}
+
+/// A connection whose first two attempts fail.
+struct Session<T> {
+    sent: Vec<T>,
+    policy: RetryPolicy,
+}
+
+impl<T: Clone> Session<T> {
+    fn new() -> Self {
+        let config = RetryConfig { attempts: 2, ..RetryConfig::default() };
+        Self { sent: Vec::new(), policy: RetryPolicy::new(config).expect("the config is valid") }
+    }
+
+    async fn send_once(&mut self, message: &T) -> io::Result<usize> {
+        sleep(SECOND).await;
+        self.sent.push(message.clone());
+        if self.sent.len() < 3 { Err(ErrorKind::ConnectionReset.into()) } else { Ok(self.sent.len()) }
+    }
+
+    async fn send(&mut self, message: &T) -> io::Result<usize> {
+        let is_reset = |error: &io::Error| error.kind() == ErrorKind::ConnectionReset;
+        retry_if_mut(self, |mut session| async move { session.send_once(message).await }, is_reset).await
+    }
+}
+
+#[async_trait::async_trait]
+trait Greeter: Send {
+    async fn greet(&mut self, name: &str) -> io::Result<usize>;
+}
+
+#[async_trait::async_trait]
+impl Greeter for Session<String> {
+    async fn greet(&mut self, name: &str) -> io::Result<usize> {
+        self.policy
+            .clone()
+            .run_if_mut(
+                self,
+                |mut session| async move { session.send_once(&name.to_owned()).await },
+                |_| true,
+            )
+            .await
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_closure_can_borrow_mutably_in_a_spawned_task() {
+    let task = tokio::spawn(async {
+        let text = "hello".to_owned();
+        let mut session = Session::<&str>::new();
+        assert_eq!(session.send(&text.as_str()).await.unwrap(), 3);
+        session.sent.concat()
+    });
+    assert_eq!(task.await.unwrap(), "hellohellohello");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_borrowing_closure_obeys_its_policy_in_a_trait_object() {
+    let mut greeter: Box<dyn Greeter> = Box::new(Session::new());
+    let task =
+        tokio::spawn(async move { [greeter.greet("Ada").await.ok(), greeter.greet("Ada").await.ok()] });
+    assert_eq!(task.await.unwrap(), [None, Some(3)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_borrowing_closure_stops_at_an_error_that_is_not_accepted() {
+    let mut session = Session::new();
+    assert!(
+        retry_if_mut(&mut session, async |mut session| session.send_once(&7).await, |_| false).await.is_err()
+    );
+    assert_eq!(session.sent, [7]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_attempt_that_keeps_its_borrow_is_the_last() {
+    let mut attempts = 0;
+    let call = retry_if_mut(
+        &mut attempts,
+        |mut attempts| {
+            *attempts += 1;
+            ready(Err::<(), _>(attempts))
+        },
+        |_| true,
+    );
+    assert_eq!(*call.await.unwrap_err(), 1);
 }

@@ -49,6 +49,7 @@ impl fmt::Display for NodeIdentity {
 /// | `0x0040` to `0x004f` | `quorate-discovery` |
 /// | `0x0050` | `quorate-sharded` |
 /// | `0x0060` to `0x006f` | `quorate` |
+/// | `0x0070` | `quorate-resilience` |
 /// | `0x00ff` | `quorate-transport`, for message channels |
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize), serde(transparent))]

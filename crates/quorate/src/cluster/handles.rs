@@ -1,4 +1,4 @@
-//! What a node keeps for the application: its services' handles, its jobs and its call handlers.
+//! What a node keeps for the application: its services' handles, its jobs, its call handlers and its rate limiters.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -59,7 +59,7 @@ impl Cluster {
 }
 
 /// A Raft node without the type of its state machine.
-trait Group: Send + Sync {
+pub(super) trait Group: Send + Sync {
     fn leader(&self) -> Option<NodeId>;
     fn members(&self) -> BoxFuture<'_, Result<Members, AdminError>>;
 }
@@ -79,8 +79,10 @@ pub(super) struct Handles(Mutex<State>);
 
 #[derive(Default)]
 pub(super) struct State {
-    first_group: Option<Arc<dyn Group>>,
+    pub(super) first_group: Option<Arc<dyn Group>>,
     pub(super) call_handlers: Vec<Registration>,
+    #[cfg(feature = "resilience-distributed")]
+    pub(super) rate_limits: Option<super::rate_limits::RateLimits>,
     #[cfg(feature = "kv-redb")]
     pub(super) stores: Vec<quorate_kv::Kv>,
     #[cfg(feature = "kv-redb")]
@@ -132,8 +134,12 @@ impl Handles {
         }
     }
 
-    pub(super) fn clear(&self) {
+    pub(super) async fn clear(&self) {
         let state = std::mem::take(&mut *self.lock());
+        #[cfg(feature = "resilience-distributed")]
+        if let Some(rate_limits) = &state.rate_limits {
+            rate_limits.shutdown().await;
+        }
         // The destructors of the application's handlers run without the lock.
         drop(state);
     }

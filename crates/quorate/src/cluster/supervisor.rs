@@ -46,7 +46,7 @@ impl Supervisor {
         self.mark_filled().await;
         // The services hand their leaderships over, so the endpoint outlasts them.
         let mut stops = self.registry.close().await;
-        self.handles.clear();
+        self.handles.clear().await;
         let stopped = |(name, stop): (&String, &Stop)| ServiceStatus {
             name: name.clone(),
             health: Err(Unhealthy::stopped(stop)),

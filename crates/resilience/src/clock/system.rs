@@ -12,6 +12,8 @@ use super::Clock;
 /// On Linux it stops during suspend, which extends open periods and deadlines. Its origin is ten years before the
 /// process's first reading, so windows do not underflow.
 ///
+/// On `wasm32-unknown-unknown`, reading it panics; implement [`Clock`] with the host's time instead.
+///
 /// It is not a [`Timer`](crate::Timer). For async pipelines use `TokioClock` (feature `tokio`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct SystemClock;

@@ -1,5 +1,8 @@
 //! Rate limiting by client.
 
+#[cfg(feature = "distributed")]
+pub(super) mod distributed;
+
 use std::fmt;
 use std::future::Future;
 use std::net::{IpAddr, SocketAddr};
@@ -17,12 +20,13 @@ use super::proxies::Networks;
 use super::quota_headers::{Policy, QuotaHeaders};
 use super::refusal::{Protocol, Refusal};
 use super::{InvalidNetwork, TrustedProxies};
-use crate::{Clock, ConfigError, IpPrefix, KeyedLimiter, KeysFull, Quota, TokioClock, seed};
+use crate::{Clock, ConfigError, IpPrefix, KeyedLimiter, KeysFull, LimiterKey, Quota, TokioClock, seed};
 
 /// A tower layer that gives each client its own rate limit, and answers the excess with 429 and `Retry-After`.
 ///
 /// A gRPC request gets `RESOURCE_EXHAUSTED` and `grpc-retry-pushback-ms`. All services and clones of one layer share its
-/// limits. See the [module documentation](super#example) for an example.
+/// limits. With the feature `distributed`, the method of that name extends them to all instances of a service. See the
+/// [module documentation](super#example) for an example.
 ///
 /// # Cost
 ///
@@ -42,8 +46,8 @@ struct Limits {
     policy: Option<Policy>,
 }
 
-/// Finds a request's client, or `None` if its peer address is missing.
-type Identify = dyn Fn(&KeyedLimiter, &Parts) -> Option<Client> + Send + Sync;
+/// Finds a request's client, or `None` if its peer address is missing. It takes the seed of the limiter's hashes.
+type Identify = dyn Fn(u64, &Parts) -> Option<Client> + Send + Sync;
 type Exemption = dyn Fn(&Parts) -> bool + Send + Sync;
 
 struct Client {
@@ -84,13 +88,13 @@ impl RateLimitLayer {
         T: Send + Sync + 'static,
         A: Into<Option<SocketAddr>>,
     {
-        Self::new(quota, move |limiter, request| {
+        Self::new(quota, move |seed, request| {
             let peer = match request.extensions.get() {
                 Some(info) => peer(info),
                 None => peer(&*mock_connect_info(request)?),
             };
             let address = proxies.client_ip(peer.into()?.ip(), &request.headers);
-            Some(Client { hash: limiter.hash_of(&IpPrefix::of(address)), address: Some(address) })
+            Some(Client { hash: IpPrefix::of(address).hash(seed), address: Some(address) })
         })
     }
 
@@ -111,10 +115,10 @@ impl RateLimitLayer {
         quota: Quota,
         key: impl Fn(&Parts) -> Option<K> + Send + Sync + 'static,
     ) -> Self {
-        Self::new(quota, move |limiter, request| {
+        Self::new(quota, move |seed, request| {
             let key = key(request);
             let key = key.as_ref().map_or(&[][..], AsRef::as_ref);
-            Some(Client { hash: limiter.hash_of(key), address: None })
+            Some(Client { hash: key.hash(seed), address: None })
         })
     }
 
@@ -180,10 +184,7 @@ impl RateLimitLayer {
         self.change(|limits| limits.policy = Some(Policy::of(limits.limiter.quota())))
     }
 
-    fn new(
-        quota: Quota,
-        identify: impl Fn(&KeyedLimiter, &Parts) -> Option<Client> + Send + Sync + 'static,
-    ) -> Self {
+    fn new(quota: Quota, identify: impl Fn(u64, &Parts) -> Option<Client> + Send + Sync + 'static) -> Self {
         Self(Arc::new(Limits {
             limiter: limiter(quota, KEYS).expect("the default capacity is in range"),
             identify: Arc::new(identify),
@@ -200,28 +201,64 @@ impl RateLimitLayer {
 }
 
 impl Limits {
-    /// Takes a permit for a request, unless it is exempt.
-    fn check(&self, request: &Parts) -> (Result<(), Refusal>, Option<QuotaHeaders>) {
+    /// The hash of a request's client, or `None` if the request is exempt.
+    fn client_hash(&self, seed: u64, request: &Parts) -> Result<Option<u64>, Refusal> {
         if self.exemptions.iter().any(|is_exempt| is_exempt(request)) {
-            return (Ok(()), None);
+            return Ok(None);
         }
-        let Some(client) = (self.identify)(&self.limiter, request) else {
-            return (Err(Refusal::NoPeer), None);
-        };
+        let client = (self.identify)(seed, request).ok_or(Refusal::NoPeer)?;
         let is_exempt = |address| self.exempt_networks.iter().any(|networks| networks.contains(address));
         if client.address.is_some_and(is_exempt) {
-            return (Ok(()), None);
+            return Ok(None);
         }
+        Ok(Some(client.hash))
+    }
+
+    /// Takes a permit for a request, unless it is exempt.
+    fn check(&self, request: &Parts) -> Verdict {
+        let hash = match self.client_hash(self.limiter.seed(), request) {
+            Ok(Some(hash)) => hash,
+            Ok(None) => return Verdict::without_headers(Ok(())),
+            Err(refusal) => return Verdict::without_headers(Err(refusal)),
+        };
         let now = TokioClock::new().now();
-        let checked = self.limiter.check_hash(now, client.hash, 1);
+        let checked = self.limiter.check_hash(now, hash, 1);
         let headers = self.policy.as_ref().and_then(|policy| {
             let (remaining, refill) = match checked {
-                Ok(()) => self.limiter.left_and_refill(now, client.hash)?,
+                Ok(()) => self.limiter.left_and_refill(now, hash)?,
                 Err(rejected) => (0, rejected.retry_after?),
             };
             Some(policy.headers(remaining, refill))
         });
-        (checked.map_err(Refusal::Rejected), headers)
+        Verdict { result: checked.map_err(Refusal::Rejected), headers }
+    }
+}
+
+/// Whether a request may pass, and the quota headers of its response.
+struct Verdict {
+    result: Result<(), Refusal>,
+    headers: Option<QuotaHeaders>,
+}
+
+impl Verdict {
+    fn without_headers(result: Result<(), Refusal>) -> Self {
+        Self { result, headers: None }
+    }
+
+    /// Passes the request to `inner`, which must be ready, or refuses it.
+    fn apply<S, In>(self, inner: &mut S, request: Request<In>) -> RateLimitFuture<S::Future>
+    where
+        S: Service<Request<In>> + Clone,
+    {
+        let state = match self.result {
+            Ok(()) => State::Admitted { future: inner.call(request) },
+            Err(refusal) => {
+                // Release any capacity that `poll_ready` reserved.
+                *inner = inner.clone();
+                State::Refused { refusal, protocol: Protocol::of(request.headers()) }
+            }
+        };
+        RateLimitFuture { state, headers: self.headers }
     }
 }
 
@@ -275,16 +312,8 @@ where
 
     fn call(&mut self, request: Request<In>) -> Self::Future {
         let (head, body) = request.into_parts();
-        let (checked, headers) = self.layer.0.check(&head);
-        let state = match checked {
-            Ok(()) => State::Admitted { future: self.inner.call(Request::from_parts(head, body)) },
-            Err(refusal) => {
-                // Release any capacity that `poll_ready` reserved.
-                self.inner = self.inner.clone();
-                State::Refused { refusal, protocol: Protocol::of(&head.headers) }
-            }
-        };
-        RateLimitFuture { state, headers }
+        let verdict = self.layer.0.check(&head);
+        verdict.apply(&mut self.inner, Request::from_parts(head, body))
     }
 }
 

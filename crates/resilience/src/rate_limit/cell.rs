@@ -22,6 +22,8 @@ pub(super) struct Asked<'a> {
     pub(super) terms: &'a Terms,
     pub(super) newest: &'a Newest,
     pub(super) now: Time,
+    /// How many nanoseconds `now` may be behind. A rejection's wait includes them.
+    pub(super) lag: u64,
 }
 
 impl Asked<'_> {
@@ -77,7 +79,7 @@ impl Cell {
     }
 
     /// Fast path for one permit without waiting. Returns the updated word.
-    #[inline]
+    #[inline(always)]
     pub(super) fn take_one(&self, asked: Asked<'_>) -> Result<u64, Rejected> {
         let word = self.0.load(Ordering::Acquire);
         let (epoch, term) = asked.terms.current();
@@ -94,6 +96,9 @@ impl Cell {
                 return Ok(next);
             }
             let _ = Lost::default().wait();
+        } else if arrival & EPOCH_MASK == 0 && arrival != NEVER_USED && used <= term.whole() {
+            // Under overload, most checks end here.
+            return Err(limited(term, used - term.room(), asked.lag));
         }
         self.take(asked, 1, Duration::ZERO).map(|taken| taken.word)
     }
@@ -116,7 +121,7 @@ impl Cell {
             let after = used(asked.terms, word, epoch, term, moment) + term.interval() * permits;
             let wait = after.saturating_sub(term.whole());
             if wait > patience && permits > 0 {
-                return Err(limited(term, wait - patience));
+                return Err(limited(term, wait - patience, asked.lag));
             }
             let next = written(term.ticks_of(moment).wrapping_add(after)) | epoch;
             asked.newest.note(moment);
@@ -165,7 +170,7 @@ impl Cell {
     /// nothing waits behind it. For a grant that is not waiting this proves nothing: others may have come and
     /// cancelled.
     pub(super) fn give_back(&self, asked: Asked<'_>, (began, taken): (Time, u64), permits: u32) {
-        let Asked { terms, newest, now } = asked;
+        let Asked { terms, newest, now, .. } = asked;
         let (term, here, took_at) = (terms.of(taken), asked.moment(), terms.read(began));
         let cost = term.interval() * u64::from(permits);
         let waits = |word: u64, moment| under(term, word & !EPOCH_MASK, moment).saturating_sub(term.whole());
@@ -216,11 +221,16 @@ impl Cell {
     }
 }
 
+const NANOS_PER_SECOND: u64 = 1_000_000_000;
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-#[cold]
-fn limited(term: &Term, after: u64) -> Rejected {
-    Rejected::new(RejectedBy::RateLimited, Some(term.time_of(after)))
+#[inline]
+fn limited(term: &Term, after: u64, lag: u64) -> Rejected {
+    let nanos = term.nanos_of(after) + lag;
+    // Most waits are under a second, and then need no division.
+    let wait =
+        if nanos < NANOS_PER_SECOND { Duration::new(0, nanos as u32) } else { Duration::from_nanos(nanos) };
+    Rejected::new(RejectedBy::RateLimited, Some(wait))
 }
 
 /// Used burst plus reservations, in ticks of the current quota.

@@ -8,6 +8,7 @@ use super::cell::{Asked, Cell, Taken};
 use super::paced::PacedQueue;
 use super::terms::{Fresh, Newest, Terms};
 use crate::Rejected;
+use crate::clock::tick::Reading;
 use crate::sync::{Apart, Mutex, hold};
 
 /// A rate limiter with bursts, using the generic cell rate algorithm (GCRA; ITU-T I.371), equivalent to a token bucket.
@@ -20,6 +21,7 @@ use crate::sync::{Apart, Mutex, hold};
 ///   including around [`Reservation::cancel`] and [`change_quota`](Self::change_quota).
 /// - A rate-limit rejection reports, to the nanosecond, when the permits will be available if no other caller takes
 ///   them.
+/// - With [`check_now`](Self::check_now), both hold to within a timer tick.
 /// - A clock step grants at most one extra burst; see [`Clock`](crate::Clock).
 ///
 /// # Cost
@@ -46,7 +48,37 @@ impl RateLimiter {
         Self { state: Apart::default(), terms: Terms::new(quota, Fresh::KeepsWhatIsLeft) }
     }
 
-    /// Takes one permit, without waiting.
+    /// Takes one permit at the system's current time, without waiting.
+    ///
+    /// ```
+    /// use quorate_resilience::rate_limit::{Quota, RateLimiter};
+    ///
+    /// let limiter = RateLimiter::new(Quota::per_second(100, 10)?);
+    /// limiter.check_now()?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// On Linux it costs less than `check(SystemClock.now())`, because it reads the time of the kernel's latest timer tick
+    /// (`CLOCK_MONOTONIC_COARSE`). A tick takes 1 to 10 ms. The rate is unchanged, but permits return tick by tick: an interval
+    /// can get one further tick's permits, and `retry_after` includes 10 ms for the tick. If all but one permit of the burst
+    /// refill in under 20 ms, it reads the exact time instead.
+    ///
+    /// It shares the origin of [`SystemClock`](crate::SystemClock), so the other methods can take that clock's time.
+    ///
+    /// # Errors
+    ///
+    /// [`RejectedBy::RateLimited`](crate::RejectedBy::RateLimited), with the time until the next permit.
+    ///
+    /// # Panics
+    ///
+    /// On `wasm32-unknown-unknown`, which has no system clock. Use [`check`](Self::check) there.
+    #[inline]
+    pub fn check_now(&self) -> Result<(), Rejected> {
+        let Reading { now, lag } = self.terms.read_clock();
+        self.state.cell.take_one(Asked { lag, ..self.asked(now) }).map(drop)
+    }
+
+    /// Takes one permit at the time `now`, without waiting.
     ///
     /// ```
     /// use std::time::Duration;
@@ -149,7 +181,7 @@ impl RateLimiter {
 
     #[inline]
     fn asked(&self, now: Time) -> Asked<'_> {
-        Asked { terms: &self.terms, newest: &self.state.newest, now }
+        Asked { terms: &self.terms, newest: &self.state.newest, now, lag: 0 }
     }
 
     /// Locks the queue of all paced stages on this limiter. They share it because they reserve from the same slots.

@@ -7,6 +7,7 @@ use super::cell::{Asked, Cell};
 use super::key::LimiterKey;
 use super::terms::{Fresh, Newest, Terms};
 use super::{Quota, RateLimiter};
+use crate::clock::tick::Reading;
 use crate::sync::{AtomicU64, Ordering};
 use crate::{ConfigError, Rejected, RejectedBy};
 
@@ -115,7 +116,20 @@ impl KeyedLimiter {
         })
     }
 
-    /// Takes one permit for `key`, without waiting.
+    /// Takes one permit for `key` at the system's current time, which it reads as [`RateLimiter::check_now`] does.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`check`](Self::check).
+    #[inline]
+    pub fn check_now<K: LimiterKey + ?Sized>(&self, key: &K) -> Result<(), Rejected> {
+        let Reading { now, lag } = self.terms.read_clock();
+        self.check(now, key).map_err(|rejected| {
+            Rejected::new(rejected.reason, rejected.retry_after.map(|wait| wait + Duration::from_nanos(lag)))
+        })
+    }
+
+    /// Takes one permit for `key` at the time `now`, without waiting.
     ///
     /// ```
     /// use quorate_resilience::clock::{Clock, SystemClock};
@@ -167,15 +181,16 @@ impl KeyedLimiter {
         self.terms.quota()
     }
 
-    /// The hash that identifies `key`.
+    /// The seed with which keys are hashed.
     #[cfg(feature = "http")]
-    pub(crate) fn hash_of<K: LimiterKey + ?Sized>(&self, key: &K) -> u64 {
-        key.hash(self.seed).max(CHANGING_HANDS + 1)
+    pub(crate) fn seed(&self) -> u64 {
+        self.seed
     }
 
     /// A key's available permits and the time until its next, if it has a slot.
     #[cfg(feature = "http")]
     pub(crate) fn left_and_refill(&self, now: Time, hash: u64) -> Option<(u32, Duration)> {
+        let hash = hash.max(CHANGING_HANDS + 1);
         let (set, place) = self.find(self.sets_of(hash), hash)?;
         Some(place.cell.left_and_refill(self.asked(set, now)))
     }
@@ -228,7 +243,7 @@ impl KeyedLimiter {
 
     #[inline]
     fn asked<'a>(&'a self, set: &'a Set, now: Time) -> Asked<'a> {
-        Asked { terms: &self.terms, newest: &set.newest, now }
+        Asked { terms: &self.terms, newest: &set.newest, now, lag: 0 }
     }
 
     /// The two sets in which the key may have its place.

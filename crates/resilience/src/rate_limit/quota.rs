@@ -1,3 +1,4 @@
+use std::fmt;
 use std::time::Duration;
 
 use crate::ConfigError;
@@ -86,6 +87,13 @@ impl Quota {
     #[inline]
     pub fn burst(&self) -> u32 {
         self.burst
+    }
+}
+
+/// `100 per 1s, burst 20`.
+impl fmt::Display for Quota {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} per {:?}, burst {}", self.permits, self.per, self.burst)
     }
 }
 

@@ -8,6 +8,7 @@ use quorate_core::Time;
 use super::Quota;
 use crate::clock;
 use crate::clock::step::{APART_NANOS, GoneBack};
+use crate::clock::tick::{self, Reading, TICK_MAX_NANOS};
 use crate::sync::{AtomicU64, Mutex, MutexGuard, Ordering, hold};
 
 /// The current quota and its recent predecessors.
@@ -122,6 +123,18 @@ impl Terms {
         newest
     }
 
+    /// The system's time, read as cheaply as the quota allows.
+    #[inline]
+    pub(super) fn read_clock(&self) -> Reading {
+        let (_, term) = self.current();
+        // A bucket that could fill up between two timer ticks would lose permits.
+        if term.room() >= term.ticks_of(2 * TICK_MAX_NANOS) {
+            Reading { now: tick::latest(), lag: TICK_MAX_NANOS }
+        } else {
+            Reading::exact()
+        }
+    }
+
     /// Adjusted time without clamping.
     pub(super) fn read(&self, now: Time) -> u64 {
         self.gone_back.moment(now)
@@ -223,7 +236,18 @@ impl Term {
 
     /// So many ticks as a duration, rounded up.
     pub(super) fn time_of(&self, ticks: u64) -> Duration {
-        Duration::from_nanos(ticks.div_ceil(self.ticks.load(Ordering::Relaxed).max(1)))
+        Duration::from_nanos(self.nanos_of(ticks))
+    }
+
+    /// So many ticks in nanoseconds, rounded up.
+    #[inline]
+    pub(super) fn nanos_of(&self, ticks: u64) -> u64 {
+        const WHOLE_NANOS: u64 = 1 << EPOCH_BITS;
+        match self.ticks.load(Ordering::Relaxed) {
+            // Most quotas have an interval of whole nanoseconds, and a division by a constant is cheap.
+            WHOLE_NANOS => ticks.div_ceil(WHOLE_NANOS),
+            per_nano => ticks.div_ceil(per_nano.max(1)),
+        }
     }
 }
 

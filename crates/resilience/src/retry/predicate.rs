@@ -11,7 +11,7 @@ use crate::{Clock, Timer, TokioClock, seed};
 ///
 /// It makes up to 3 attempts, with exponential backoff and jitter, and starts none after 30 s. A running attempt is never
 /// cancelled. Accept only errors after which the call is safe to repeat. For other settings or a retry budget, use
-/// [`RetryPolicy::run_if`].
+/// [`RetryPolicy::run_if`]. If the function needs `&mut self`, use [`retry_if_mut`](super::retry_if_mut).
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread", start_paused = true)]

@@ -1,0 +1,111 @@
+//! Rate limits that hold across the members.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_driver::handle::{ShutdownSignal, Task};
+use quorate_raft::members::Members;
+use quorate_resilience::distributed::{Config, DistributedLimiter, Limiters};
+
+use super::handles::Group;
+use super::{Cluster, Error, Handle};
+
+impl Cluster {
+    /// Returns a per-key rate limiter whose quota holds for all members together. `config` can be a
+    /// [`Quota`](quorate_resilience::rate_limit::Quota).
+    ///
+    /// Call it on each node, with the same name and quota, after a Raft service has started. The keys are spread over that service's
+    /// [`members`](Self::members), and follow a change within a second. Until this node has joined, it counts as the only member, so
+    /// serve requests only once it is [`ready`](Self::ready). A repeated call returns the same limiter.
+    ///
+    /// A limiter stores nothing and is not a service, so it does not affect the node's health. After the node has stopped, it admits
+    /// this node's share of the quota. [`DistributedLimiter`] states the worst excess.
+    ///
+    /// ```
+    /// use quorate::Cluster;
+    /// use quorate::resilience::rate_limit::Quota;
+    ///
+    /// async fn admit(cluster: &Cluster) -> Result<(), Box<dyn std::error::Error>> {
+    ///     let limiter = cluster.rate_limiter("api", Quota::per_second(1_000, 200)?).await?;
+    ///     cluster.ready().await?;
+    ///     limiter.check("tenant-7").await?;
+    ///     Ok(())
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Members`] if no Raft service is running. [`Error::Config`] if a setting is out of range, or the name has another config.
+    /// [`Error::Start`] if the program has started its own `Limiters` on this node's transport.
+    #[cfg_attr(docsrs, doc(cfg(feature = "resilience-distributed")))]
+    pub async fn rate_limiter(
+        &self,
+        name: &str,
+        config: impl Into<Config>,
+    ) -> Result<DistributedLimiter, Error> {
+        let config = config.into();
+        Ok(self.limiters().await?.limiter(name, config)?)
+    }
+
+    /// Starts the node's limiters on the first call.
+    async fn limiters(&self) -> Result<Limiters, Error> {
+        let transport = Arc::clone(&self.resources().await?.transport);
+        let members = self.members().await?;
+        let mut handles = self.handles.lock();
+        if let Some(running) = &handles.rate_limits {
+            return Ok(running.limiters.clone());
+        }
+        // The node may have stopped while it listed the members.
+        let group = handles.first_group.clone().ok_or(Error::Stopping)?;
+        let limiters = Limiters::start(transport, ids(&members))
+            .map_err(|error| Error::start("the rate limiters", error))?;
+        let task = Task::spawn(|shutdown| follow_members(limiters.clone(), group, shutdown));
+        handles.rate_limits = Some(RateLimits { limiters: limiters.clone(), task });
+        Ok(limiters)
+    }
+}
+
+/// The node's limiters, and the task that updates their members. Dropping it stops both.
+pub(super) struct RateLimits {
+    limiters: Limiters,
+    task: Task,
+}
+
+impl RateLimits {
+    /// Waits until the limiters have released the transport.
+    pub(super) async fn shutdown(&self) {
+        self.task.shutdown().await;
+    }
+}
+
+async fn follow_members(
+    limiters: Limiters,
+    group: Arc<dyn Group>,
+    shutdown: ShutdownSignal,
+) -> Result<(), Infallible> {
+    let follow = async {
+        loop {
+            tokio::time::sleep(MEMBERS_INTERVAL).await;
+            // If Raft is overloaded, the previous list serves until the next turn.
+            let Ok(members) = group.members().await else { continue };
+            if let Err(error) = limiters.set_members(ids(&members)) {
+                tracing::warn!(%error, "the rate limiters keep their previous members");
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        () = shutdown.requested() => {}
+        () = follow => {}
+    }
+    limiters.shutdown().await;
+    Ok(())
+}
+
+fn ids(members: &Members) -> impl Iterator<Item = quorate_core::NodeId> {
+    members.nodes.iter().map(|member| member.id)
+}
+
+/// Raft's status does not show a change of members, so the list is polled.
+const MEMBERS_INTERVAL: Duration = Duration::from_millis(100);

@@ -1,0 +1,99 @@
+use std::time::Duration;
+
+use quorate_core::{Checkable, InvalidConfig};
+
+use crate::{ConfigError, Quota};
+
+/// The settings of a [`DistributedLimiter`](super::DistributedLimiter). A [`Quota`] converts to one with the defaults.
+///
+/// ```
+/// use std::time::Duration;
+/// use quorate_resilience::distributed::Config;
+/// use quorate_resilience::rate_limit::Quota;
+///
+/// let mut config = Config::new(Quota::per_second(1_000, 200)?);
+/// config.deadline = Duration::from_millis(300); // for nodes in several regions
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Deserialize), serde(deny_unknown_fields))]
+#[non_exhaustive]
+pub struct Config {
+    /// Each key's quota, for all nodes together. It must be the same on all nodes.
+    pub quota: Quota,
+    /// How long a check waits for its key's owner before it uses this node's share: 1 ms to 10 s. Default: 100 ms.
+    ///
+    /// Allow more than two round trips, because a check may have to wait for an earlier request to the same owner.
+    #[cfg_attr(
+        feature = "serde",
+        serde(default = "default_deadline", deserialize_with = "crate::deserialize_duration")
+    )]
+    pub deadline: Duration,
+    /// How many active keys this node tracks: 1 to 2^28. Further keys share one quota. Default: 65,536.
+    ///
+    /// A key takes about 400 bytes while it is active.
+    #[cfg_attr(feature = "serde", serde(default = "default_keys"))]
+    pub keys: usize,
+    /// The most permits that this node leases in advance for one key: 0 to 2^24.
+    ///
+    /// Larger batches need fewer messages, and let more permits be used later than the owner granted them. With 0, a node
+    /// holds no permits, and each admitted check asks the owner.
+    ///
+    /// The default, `None`, follows a member's share of the quota. It is 64 permits or the share of 100 ms, whichever is
+    /// more, but at most the share of 2 s.
+    #[cfg_attr(feature = "serde", serde(default))]
+    pub batch_max: Option<u32>,
+}
+
+impl Config {
+    /// Returns the default settings for a quota.
+    pub fn new(quota: Quota) -> Self {
+        Self { quota, deadline: default_deadline(), keys: default_keys(), batch_max: None }
+    }
+
+    /// The largest batch in a cluster of this many members.
+    pub(super) fn batch_max_for(&self, members: u32) -> u32 {
+        if let Some(batch_max) = self.batch_max {
+            return batch_max;
+        }
+        let share_of = |time: Duration| {
+            let permits = u128::from(self.quota.permits()) * time.as_nanos() / self.quota.per().as_nanos();
+            u32::try_from(permits / u128::from(members)).unwrap_or(u32::MAX)
+        };
+        share_of(BUSY_BATCH_TIME).max(EFFICIENT_BATCH).min(share_of(LEASE_TIME)).min(BATCH_MAX)
+    }
+}
+
+impl From<Quota> for Config {
+    fn from(quota: Quota) -> Self {
+        Self::new(quota)
+    }
+}
+
+impl Checkable for Config {
+    fn check(&self) -> Result<(), InvalidConfig> {
+        let deadlines = Duration::from_millis(1)..=Duration::from_secs(10);
+        let batch_max = self.batch_max.unwrap_or(0);
+        Ok(ConfigError::first([
+            ("deadline", self.deadline.into(), "1 ms to 10 s", deadlines.contains(&self.deadline)),
+            ("keys", self.keys.into(), "1 to 2^28", (1..=1 << 28).contains(&self.keys)),
+            ("batch_max", batch_max.into(), "0 to 2^24", batch_max <= BATCH_MAX),
+        ])?)
+    }
+}
+
+fn default_deadline() -> Duration {
+    Duration::from_millis(100)
+}
+
+fn default_keys() -> usize {
+    1 << 16
+}
+
+/// How long a node keeps the permits of a key that it does not check.
+pub(super) const LEASE_TIME: Duration = Duration::from_secs(2);
+/// A batch for which a request and its response are one message in 32 checks.
+const EFFICIENT_BATCH: u32 = 64;
+/// At a high rate, a batch must outlast a round trip.
+const BUSY_BATCH_TIME: Duration = Duration::from_millis(100);
+const BATCH_MAX: u32 = 1 << 24;

@@ -1,0 +1,176 @@
+//! The permits that a node holds for one key, and the checks that wait for more.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use quorate_core::Time;
+use tokio::sync::oneshot;
+
+use super::bucket::{Bucket, Scale};
+use super::config::LEASE_TIME;
+use super::wire::{Ask, Grant};
+use crate::{Rejected, RejectedBy};
+
+pub(crate) type Decision = Result<Admitted, Rejected>;
+
+#[derive(Clone, Copy)]
+pub(crate) struct Admitted {
+    /// An estimate of the key's remaining burst.
+    #[cfg_attr(not(feature = "http"), expect(dead_code, reason = "only quota headers show it"))]
+    pub(crate) remaining: u32,
+}
+
+/// What all keys of a limiter have in common.
+#[derive(Clone, Copy)]
+pub(super) struct Terms {
+    pub(super) scale: Scale,
+    pub(super) members: u32,
+    pub(super) batch_max: u32,
+}
+
+#[derive(Default)]
+pub(super) struct Lease {
+    /// Permits that can be used now.
+    ready: u32,
+    /// Permits that become usable one after the other, oldest first.
+    reservations: VecDeque<Reservation>,
+    /// The owner has no permit before this time.
+    exhausted_until: Time,
+    remaining_at_owner: u32,
+    /// The checks since the key was last idle.
+    checks: u32,
+    last_check: Time,
+    /// This node's share of the quota, for use without the owner.
+    share: Bucket,
+    waiters: VecDeque<oneshot::Sender<Decision>>,
+    /// Whether the key is in a request, or queued for one.
+    pub(super) is_requested: bool,
+}
+
+struct Reservation {
+    permits: u32,
+    /// When the next of them is due, in ticks.
+    next_at: u128,
+}
+
+impl Lease {
+    /// Whether forgetting the key would change no decision.
+    pub(super) fn is_unused(&self, terms: Terms, now: Time) -> bool {
+        self.is_idle(now) && !self.is_requested && self.share.is_full(terms.scale, now)
+    }
+
+    pub(super) fn count_check(&mut self, now: Time) {
+        if self.is_idle(now) {
+            self.ready = 0;
+            self.reservations.clear();
+            self.checks = 0;
+        }
+        self.checks = self.checks.saturating_add(1);
+        self.last_check = now;
+    }
+
+    /// Decides a check from what the owner has said. `None` means that the owner must be asked.
+    pub(super) fn decide(&mut self, terms: Terms, now: Time) -> Option<Decision> {
+        if self.ready > 0 {
+            self.ready -= 1;
+            return Some(Ok(Admitted { remaining: self.ready.saturating_add(self.remaining_at_owner) }));
+        }
+        if let Some(reservation) = self.reservations.front_mut() {
+            let now_ticks = terms.scale.ticks_at(now);
+            if reservation.next_at > now_ticks {
+                return Some(Err(limited(terms.scale.duration_of(reservation.next_at - now_ticks))));
+            }
+            reservation.next_at += terms.scale.interval();
+            reservation.permits -= 1;
+            if reservation.permits == 0 {
+                self.reservations.pop_front();
+            }
+            return Some(Ok(Admitted { remaining: 0 }));
+        }
+        if now < self.exhausted_until {
+            return Some(Err(limited(self.exhausted_until.since(now))));
+        }
+        None
+    }
+
+    /// Decides a check without the owner.
+    pub(super) fn decide_by_share(&mut self, terms: Terms, now: Time) -> Decision {
+        let remaining = self.share.take_share(terms.scale, now, terms.members).map_err(limited)?;
+        Ok(Admitted { remaining })
+    }
+
+    /// The permits to lease in advance: a batch if at most half of one is left, and otherwise none.
+    ///
+    /// A batch grows with the checks that this node has seen, so that a key with few checks leaves no permits stranded.
+    pub(super) fn next_batch(&self, terms: Terms, now: Time) -> u32 {
+        let batch = (self.checks / CHECKS_PER_PERMIT).min(terms.batch_max);
+        let held = self.ready.saturating_add(self.reserved());
+        if held <= batch / 2 && now >= self.exhausted_until { batch } else { 0 }
+    }
+
+    /// Takes the answer to `ask`.
+    pub(super) fn add(&mut self, terms: Terms, now: Time, ask: Ask, grant: Grant) {
+        self.ready = self.ready.saturating_add(grant.ready);
+        self.remaining_at_owner = grant.remaining;
+        if grant.reserved > 0 {
+            // Counted from the arrival, so no permit is used early and the clocks need not agree.
+            let next_at = terms.scale.ticks_at(now + grant.wait);
+            self.reservations.push_back(Reservation { permits: grant.reserved, next_at });
+        } else if grant.ready < ask.waiting.saturating_add(ask.batch) {
+            self.exhausted_until = now + grant.wait;
+        }
+    }
+
+    /// Queues a check, unless too many wait.
+    pub(super) fn wait(&mut self) -> Result<oneshot::Receiver<Decision>, Rejected> {
+        if self.waiters.len() >= WAITERS_MAX {
+            return Err(Rejected::new(RejectedBy::QueueFull, None));
+        }
+        let (sender, receiver) = oneshot::channel();
+        self.waiters.push_back(sender);
+        Ok(receiver)
+    }
+
+    /// Counts the checks that wait, and forgets those that were cancelled.
+    pub(super) fn count_waiters(&mut self) -> u32 {
+        self.waiters.retain(|waiter| !waiter.is_closed());
+        u32::try_from(self.waiters.len()).expect("`wait` limits the waiters")
+    }
+
+    /// Decides the waiting checks in order, as far as the lease allows.
+    pub(super) fn serve_waiters(&mut self, terms: Terms, now: Time) {
+        self.count_waiters();
+        while !self.waiters.is_empty() {
+            let Some(decision) = self.decide(terms, now) else { break };
+            if let Some(waiter) = self.waiters.pop_front() {
+                // If the check has just been cancelled, its permit is lost.
+                let _ = waiter.send(decision);
+            }
+        }
+        // The permits of cancelled checks must not raise what a node can hold.
+        let held_max = terms.batch_max + terms.batch_max / 2;
+        self.ready = self.ready.min(held_max.saturating_sub(self.reserved()));
+    }
+
+    /// Makes the waiting checks use this node's share.
+    pub(super) fn release_waiters(&mut self) {
+        self.waiters = VecDeque::new();
+    }
+
+    fn reserved(&self) -> u32 {
+        self.reservations.iter().map(|reservation| reservation.permits).fold(0, u32::saturating_add)
+    }
+
+    fn is_idle(&self, now: Time) -> bool {
+        now.since(self.last_check) > LEASE_TIME
+    }
+}
+
+fn limited(wait: Duration) -> Rejected {
+    Rejected::new(RejectedBy::RateLimited, Some(wait))
+}
+
+/// A batch has one permit for this many checks of its key on this node.
+const CHECKS_PER_PERMIT: u32 = 4;
+/// For each key.
+const WAITERS_MAX: usize = 1 << 16;

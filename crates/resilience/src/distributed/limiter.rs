@@ -1,0 +1,144 @@
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use quorate_core::{NodeId, Time};
+
+use super::lease::Decision;
+use super::members::Members;
+use super::state::{Check, State, Waiter};
+use super::{Config, Limiters};
+use crate::{Clock, LimiterKey, Quota, Rejected, TokioClock};
+
+/// A per-key rate limiter whose quota holds for all nodes together. [`Limiters::limiter`] creates it.
+///
+/// The [module documentation](super#example) has an example. With the feature `http`, `RateLimitLayer::distributed` makes a
+/// tower layer of it. Clones are cheap and share the limits. Each keeps its [`Limiters`] running.
+///
+/// # Guarantees
+///
+/// Let `held` be 1.5 times [`batch_max`](Self::batch_max) times the number of members. For each key, all nodes together admit
+/// at most this much in any interval `t`:
+///
+/// | Condition | Admitted |
+/// |---|---|
+/// | The owner answers | `burst + rate * t + held` |
+/// | The owner is silent or cut off | `2 * (burst + rate * t) + held`, with a burst of at least the number of members |
+/// | The nodes have two lists of members | `2 * (burst + rate * t) + held` |
+///
+/// A new or restarted owner begins with a full burst. The [manual](crate::manual::distributed) has the details.
+#[doc(alias("global rate limit", "shared rate limit", "cluster-wide rate limit", "Redis"))]
+#[derive(Clone)]
+pub struct DistributedLimiter {
+    pub(super) limiter: Arc<Limiter>,
+    pub(super) limiters: Limiters,
+}
+
+impl DistributedLimiter {
+    /// Takes one permit for `key`. For a single limit, use one key such as `""`.
+    ///
+    /// If this node has no permit and does not know that the quota is used up, it asks the key's owner and waits at most
+    /// [`Config::deadline`]. After that, or once its [`Limiters`] has stopped, it decides from its own share of the quota.
+    ///
+    /// ```
+    /// use quorate_resilience::distributed::DistributedLimiter;
+    /// use quorate_resilience::error::Rejected;
+    ///
+    /// async fn admit(limiter: &DistributedLimiter, api_key: &str) -> Result<(), Rejected> {
+    ///     limiter.check(api_key).await
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`RejectedBy::RateLimited`](crate::RejectedBy::RateLimited) with the time until this node expects a permit, or
+    /// [`RejectedBy::QueueFull`](crate::RejectedBy::QueueFull) if 65,536 checks of this key already wait.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future may use up a permit. It does not affect the other checks.
+    pub async fn check<K: LimiterKey + ?Sized>(&self, key: &K) -> Result<(), Rejected> {
+        let decision = match self.begin(key.hash(self.seed())) {
+            Check::Decided(decision) => decision,
+            Check::Waiting(waiter) => self.finish(waiter).await,
+        };
+        decision.map(drop)
+    }
+
+    /// Returns each key's quota.
+    pub fn quota(&self) -> Quota {
+        self.limiter.config.quota
+    }
+
+    /// Returns the most permits that this node leases in advance for one key, with the current members.
+    pub fn batch_max(&self) -> u32 {
+        self.limiter.lock().batch_max()
+    }
+
+    /// Returns the member that owns `key`, as far as this node knows.
+    pub fn owner<K: LimiterKey + ?Sized>(&self, key: &K) -> NodeId {
+        self.limiter.lock().owner(key.hash(self.seed()))
+    }
+
+    /// Returns the handle that this limiter runs on, for its status and events.
+    pub fn limiters(&self) -> &Limiters {
+        &self.limiters
+    }
+
+    /// The seed with which all nodes hash the keys.
+    pub(crate) fn seed(&self) -> u64 {
+        self.limiter.id
+    }
+
+    /// The time between two permits.
+    #[cfg(feature = "http")]
+    pub(crate) fn interval(&self) -> std::time::Duration {
+        self.quota().per() / self.quota().permits()
+    }
+
+    pub(crate) fn begin(&self, key: u64) -> Check {
+        // The time is read under the lock, so that the state never sees it go back.
+        let checked = self.limiter.lock().check(self.limiter.now(), key);
+        if let Some(owner) = checked.call {
+            self.limiters.call(&self.limiter, owner);
+        }
+        checked.check
+    }
+
+    pub(crate) async fn finish(&self, waiter: Waiter) -> Decision {
+        match tokio::time::timeout(self.limiter.config.deadline, waiter.decision).await {
+            Ok(Ok(decision)) => decision,
+            Ok(Err(_)) | Err(_) => self.limiter.lock().check_share(self.limiter.now(), waiter.key),
+        }
+    }
+}
+
+impl fmt::Debug for DistributedLimiter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "DistributedLimiter({:?}, {})", self.limiter.name, self.quota())
+    }
+}
+
+/// The part of a limiter that its checks, its requests and the transport's handler share.
+pub(super) struct Limiter {
+    pub(super) name: String,
+    /// The hash of the name.
+    pub(super) id: u64,
+    pub(super) config: Config,
+    clock: TokioClock,
+    state: Mutex<State>,
+}
+
+impl Limiter {
+    pub(super) fn new(name: &str, id: u64, config: Config, members: Arc<Members>) -> Self {
+        let state = Mutex::new(State::new(config.clone(), members));
+        Self { name: name.to_owned(), id, config, clock: TokioClock::new(), state }
+    }
+
+    pub(super) fn now(&self) -> Time {
+        self.clock.now()
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

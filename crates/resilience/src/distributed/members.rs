@@ -1,0 +1,50 @@
+//! Which node owns a key.
+
+use std::collections::BTreeSet;
+
+use quorate_core::{InvalidConfig, NodeId};
+use quorate_ring::{KeyHash, Ring};
+
+pub(super) struct Members {
+    local: NodeId,
+    nodes: BTreeSet<NodeId>,
+    ring: Ring,
+    digest: u64,
+}
+
+impl Members {
+    /// The local node always counts as a member, so each key has an owner.
+    pub(super) fn new(local: NodeId, mut nodes: BTreeSet<NodeId>) -> Result<Self, InvalidConfig> {
+        nodes.insert(local);
+        InvalidConfig::require(nodes.len() <= MEMBERS_MAX, "members", nodes.len(), "at most 4,096 nodes")?;
+        let ring = Ring::new(nodes.iter().copied()).expect("the nodes are distinct and few enough");
+        Ok(Self { local, nodes, digest: ring.digest(), ring })
+    }
+
+    pub(super) fn local(&self) -> NodeId {
+        self.local
+    }
+
+    pub(super) fn nodes(&self) -> &BTreeSet<NodeId> {
+        &self.nodes
+    }
+
+    pub(super) fn to_vec(&self) -> Vec<NodeId> {
+        self.nodes.iter().copied().collect()
+    }
+
+    pub(super) fn count(&self) -> u32 {
+        u32::try_from(self.nodes.len()).expect("`new` limits the members")
+    }
+
+    pub(super) fn owner(&self, key: u64) -> NodeId {
+        self.ring.owner_of(KeyHash::new(key)).expect("the local node is on the ring")
+    }
+
+    /// Equal on two nodes if they have the same members.
+    pub(super) fn digest(&self) -> u64 {
+        self.digest
+    }
+}
+
+const MEMBERS_MAX: usize = 4096;

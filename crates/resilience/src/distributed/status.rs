@@ -1,0 +1,71 @@
+//! What a node reports about its peers.
+
+use std::fmt;
+
+use quorate_core::NodeId;
+
+use crate::Quota;
+
+/// The state of a node's [`Limiters`](super::Limiters).
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct Status {
+    /// The members, including this node, in the order of their IDs.
+    pub members: Vec<NodeId>,
+    /// What the latest request of each limiter to each owner has found. A node sends requests only when it has checks.
+    pub problems: Vec<Problem>,
+}
+
+/// A limiter's problem with one owner.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Problem {
+    /// The limiter's name.
+    pub limiter: String,
+    /// The other node.
+    pub owner: NodeId,
+    /// What is wrong.
+    pub cause: Cause,
+}
+
+/// What is wrong with an owner.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Cause {
+    /// The request failed with this error. This node uses its own share for the owner's keys.
+    Unavailable(String),
+    /// The owner has no limiter of this name. This node uses its own share for the owner's keys.
+    UnknownLimiter,
+    /// The owner's limiter has this other quota. This node uses its own share for the owner's keys.
+    OtherQuota(Quota),
+    /// The owner has another list of members, so some keys may have two owners. It still grants permits.
+    OtherMembers,
+}
+
+impl Cause {
+    /// Whether this node uses its own share of the quota for the owner's keys.
+    pub fn is_fallback(&self) -> bool {
+        !matches!(self, Self::OtherMembers)
+    }
+}
+
+impl fmt::Display for Cause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unavailable(error) => write!(f, "the owner is unavailable: {error}"),
+            Self::UnknownLimiter => f.write_str("the owner has no limiter of this name"),
+            Self::OtherQuota(quota) => write!(f, "the owner has another `quota`: {quota}"),
+            Self::OtherMembers => f.write_str("the owner has another list of members"),
+        }
+    }
+}
+
+/// A change of [`Status::problems`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Event {
+    /// A problem has appeared, or its cause has changed.
+    Began(Problem),
+    /// A problem has ended, or its owner is no longer a member.
+    Ended(Problem),
+}

@@ -1,0 +1,51 @@
+//! The bytes of version 1. A change needs a new version.
+
+use proptest::prelude::*;
+
+use super::*;
+
+const REQUEST: &[u8] = b"\x01\x64\0\0\0\x00\xca\x9a\x3b\0\0\0\0\x14\0\0\0\
+    \x01\0\0\0\x07\0\0\0\0\0\0\0\x02\0\0\0\x03\0\0\0";
+const GRANTED: &[u8] = b"\x01\x00\x09\0\0\0\0\0\0\0\
+    \x01\0\0\0\x04\0\0\0\x01\0\0\0\x05\0\0\0\0\0\0\0\x06\0\0\0";
+const UNKNOWN_LIMITER: &[u8] = b"\x01\x01";
+const OTHER_QUOTA: &[u8] = b"\x01\x02\x64\0\0\0\x00\xca\x9a\x3b\0\0\0\0\x14\0\0\0";
+
+#[test]
+fn each_message_keeps_its_bytes() {
+    let quota = Quota::per_second(100, 20).unwrap();
+    let request = Request { quota, asks: vec![Ask { key: 7, waiting: 2, batch: 3 }] };
+    assert_eq!(request.encode(), REQUEST);
+    assert_eq!(Request::decode(REQUEST), Ok(request));
+
+    let grant = Grant { ready: 4, reserved: 1, wait: Duration::from_nanos(5), remaining: 6 };
+    for (response, bytes) in [
+        (Response::Granted { members_digest: 9, grants: vec![grant] }, GRANTED),
+        (Response::UnknownLimiter, UNKNOWN_LIMITER),
+        (Response::OtherQuota(quota), OTHER_QUOTA),
+    ] {
+        assert_eq!(response.encode(), bytes);
+        assert_eq!(Response::decode(bytes), Ok(response));
+    }
+}
+
+proptest! {
+    #[test]
+    fn a_damaged_message_is_an_error_or_encodes_to_itself(
+        message in prop::sample::select(vec![REQUEST, GRANTED, UNKNOWN_LIMITER, OTHER_QUOTA]),
+        changes in prop::collection::vec(any::<(prop::sample::Index, u8)>(), 0..4),
+        length in prop::option::of(0_usize..60),
+    ) {
+        let mut bytes = message.to_vec();
+        for (index, byte) in changes {
+            *index.get_mut(&mut bytes) = byte;
+        }
+        bytes.resize(length.unwrap_or(bytes.len()), 0);
+        if let Ok(request) = Request::decode(&bytes) {
+            prop_assert_eq!(&request.encode(), &bytes);
+        }
+        if let Ok(response) = Response::decode(&bytes) {
+            prop_assert_eq!(&response.encode(), &bytes);
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! Silent owners, partitions and changes of members.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use quorate_resilience::distributed::{Cause, Event, Handle};
+use quorate_resilience::rate_limit::Quota;
+use quorate_transport::faulty::{Cut, Faults};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{Fleet, KEY, NODES, ROUND_TRIP, delay};
+use crate::fixture::SECOND;
+
+const DEADLINE: Duration = Duration::from_millis(100);
+
+fn fleet() -> Fleet {
+    Fleet::new(Quota::per_second(500, 50).unwrap())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_uses_its_share_while_the_owner_is_silent() {
+    let fleet = fleet();
+    let node = fleet.other();
+    let limiters = fleet.limiters[node].limiters();
+    let mut events = limiters.events();
+    let mut weights = [0; 5];
+    weights[node] = 1;
+
+    let mut silence = Faults::default();
+    silence.cut = Cut::Outbound;
+    fleet.links[node].set(silence);
+    let tally = fleet.offer(1_000, weights, 4 * SECOND).await;
+    assert!((390..=410).contains(&tally.admitted.len()), "{}", tally.admitted.len());
+    assert!(tally.longest_check <= DEADLINE + Duration::from_millis(1));
+    assert!(tally.messages <= 2 * 8, "the owner is asked twice a second");
+    let Some(Ok(Event::Began(problem))) = events.next().await else { panic!("no problem began") };
+    assert!(matches!(problem.cause, Cause::Unavailable(_)));
+    assert_eq!(problem.owner, fleet.limiters[node].owner(KEY));
+    assert_eq!(limiters.status().problems, [problem]);
+    assert_eq!(limiters.health(), Ok(()));
+
+    // Once the silence is known, no check waits.
+    assert_eq!(fleet.offer(1_000, weights, SECOND).await.longest_check, Duration::ZERO);
+
+    fleet.links[node].set(delay(ROUND_TRIP));
+    fleet.offer(1_000, weights, SECOND).await;
+    assert_eq!(limiters.status().problems, []);
+    assert!(fleet.offer(1_000, weights, 2 * SECOND).await.admitted.len() >= 950);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_isolated_owner_and_the_others_stay_below_twice_the_quota() {
+    let fleet = fleet();
+    let isolate_for_a_while = async {
+        sleep(SECOND).await;
+        fleet.network.isolate(NODES[fleet.owner()].into());
+        sleep(2 * SECOND).await;
+        fleet.network.mend_all();
+    };
+    let (tally, ()) = tokio::join!(fleet.offer(3_000, [1; 5], 4 * SECOND), isolate_for_a_while);
+    fleet.assert_bound(&tally, 2.0);
+    assert!(tally.admitted.len() > 2_500, "both sides kept admitting");
+    assert!(tally.longest_check <= DEADLINE + Duration::from_millis(1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_a_crash_of_the_owner_the_others_admit_their_shares() {
+    let fleet = fleet();
+    let mut weights = [1; 5];
+    weights[fleet.owner()] = 0;
+    fleet.network.crash(NODES[fleet.owner()].into());
+    let admitted = fleet.offer(1_000, weights, 4 * SECOND).await.admitted.len();
+    assert!((1_550..=1_640).contains(&admitted), "{admitted}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_lists_of_members_are_reported_and_at_most_double_the_quota() {
+    let fleet = fleet();
+    let old_owner = fleet.owner();
+    let remaining = Vec::from_iter(NODES.into_iter().filter(|node| *node != NODES[old_owner]));
+    let others = Vec::from_iter((0..5).filter(|node| *node != old_owner).map(|node| &fleet.limiters[node]));
+    let mut weights = [1; 5];
+    weights[old_owner] = 0;
+
+    // The new owner is among the two nodes that hear of the change last.
+    others[0].limiters().set_members(remaining.clone()).unwrap();
+    let new_owner = others[0].owner(KEY);
+    others[0].limiters().set_members(NODES).unwrap();
+    let first = others.iter().zip(&remaining).filter(|(_, node)| **node != new_owner.get()).take(2);
+    let first = Vec::from_iter(first.map(|(limiter, _)| limiter.limiters()));
+    for limiters in &first {
+        limiters.set_members(remaining.clone()).unwrap();
+    }
+    let tally = fleet.offer(2_000, weights, 2 * SECOND).await;
+    fleet.assert_bound(&tally, 2.0);
+    assert_eq!(first[0].status().problems[0].cause, Cause::OtherMembers);
+
+    for limiter in &others {
+        limiter.limiters().set_members(remaining.clone()).unwrap();
+    }
+    fleet.offer(2_000, weights, SECOND).await;
+    let tally = fleet.offer(2_000, weights, 2 * SECOND).await;
+    fleet.assert_bound(&tally, 1.0);
+    assert!((950..=1_050).contains(&tally.admitted.len()), "{}", tally.admitted.len());
+    assert!(others.iter().all(|limiter| limiter.limiters().status().problems.is_empty()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_check_that_is_cancelled_or_not_polled_holds_up_no_other() {
+    let fleet = fleet();
+    let limiter = &fleet.limiters[fleet.other()];
+    let mut stalled = Box::pin(limiter.check(KEY));
+    assert!(timeout(Duration::ZERO, &mut stalled).await.is_err());
+    assert!(timeout(Duration::ZERO, limiter.check(KEY)).await.is_err());
+    let start = Instant::now();
+    limiter.check(KEY).await.unwrap();
+    assert!(start.elapsed() < DEADLINE / 5);
+    stalled.await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stopped_node_uses_its_share_and_sends_nothing() {
+    let fleet = fleet();
+    let limiter = &fleet.limiters[fleet.other()];
+    let (waiting, _) = tokio::join!(limiter.check(KEY), limiter.limiters().shutdown());
+    let mut admitted = u32::from(waiting.is_ok());
+    for _ in 0..50 {
+        admitted += u32::from(limiter.check(KEY).await.is_ok());
+    }
+    assert_eq!(admitted, 10);
+    assert_eq!(fleet.messages.load(Ordering::Relaxed), 0);
+}
