@@ -21,6 +21,7 @@ use quorate_core::schema::{Author, Dropped, Misfit, Shape, is_permutation};
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
+use self::census::{Census, Emptiness};
 use self::decoder::Decoded;
 use super::{Bincode, Codec, CodecError};
 use crate::Scratch;
@@ -146,13 +147,13 @@ impl SelfDescribing {
             // Serializing may have changed it, so the caller gets a new one.
             drop(value);
             let decodes = |edited: &[u8]| catch_unwind(|| self.decode::<T>(edited).is_ok()).unwrap_or(false);
-            let kept_len = |edited: &[u8]| {
+            let keeps = |edited: &[u8]| {
                 let encode_again =
                     || encoder::with_skipped(&self.decode::<T>(edited).ok()?, self.depth_max).ok();
-                catch_unwind(encode_again).ok().flatten().map(|(kept, _)| kept.len())
+                catch_unwind(encode_again).ok().flatten().map(|(kept, _)| kept.to_vec())
             };
             if let Ok((kept, skipped)) = encoded {
-                let user_type = losses::UserType { decodes: &decodes, kept_len: &kept_len };
+                let user_type = losses::UserType { decodes: &decodes, keeps: &keeps };
                 compare(bytes, &kept, &skipped, user_type, dropped)
                     .map_err(|error| error.into_codec(CodecError::Decode))?;
             }
@@ -271,9 +272,7 @@ fn compare(
     user_type: losses::UserType<'_>,
     dropped: &mut Dropped,
 ) -> error::Result<()> {
-    // Two names can have the same letters, so this shortcut must not overrule the decoder under an exact schema.
-    let may_skip = dropped.is_empty() || !dropped.schema.is_exact();
-    if may_skip && is_permutation(kept, stored) {
+    if is_only_reordered(stored, kept, dropped)? {
         dropped.fields.clear();
     } else {
         losses::find(stored, kept, skipped, user_type, dropped)?;
@@ -282,6 +281,27 @@ fn compare(
         absences::find(stored, kept, skipped, dropped)?;
     }
     Ok(())
+}
+
+/// Whether the two encodings differ only in their order, as those of a `HashMap` do.
+fn is_only_reordered(stored: &[u8], kept: &[u8], dropped: &Dropped) -> error::Result<bool> {
+    if !is_permutation(kept, stored) {
+        return Ok(false);
+    }
+    if !dropped.schema.is_exact() {
+        return Ok(true);
+    }
+    // Two names can have the same letters, so equal bytes must not overrule the decoder.
+    if !dropped.is_empty() {
+        return Ok(false);
+    }
+    if stored == kept {
+        return Ok(true);
+    }
+    // The bytes are also the same if a field has moved from one variant to another.
+    let before = Census::of(stored, &BTreeSet::new(), Emptiness::IsData)?;
+    let after = Census::of(kept, &BTreeSet::new(), Emptiness::IsData)?;
+    Ok(before.has_tagged_shapes_of(&after))
 }
 
 impl Default for SelfDescribing {

@@ -516,8 +516,8 @@ fn an_upgrade_tells_a_skipped_alias_from_a_field_that_is_never_written() {
     struct ReadOnly {
         id: u8,
         #[serde(skip_serializing)]
-        #[allow(dead_code)]
-        extra: Option<u8>,
+        #[serde(rename = "extra")]
+        _extra: Option<u8>,
         #[serde(skip_serializing_if = "Option::is_none")]
         note: Option<u8>,
     }

@@ -3,6 +3,7 @@
 mod changes;
 mod digest;
 mod dropped;
+mod layouts;
 mod limits;
 mod round_trips;
 

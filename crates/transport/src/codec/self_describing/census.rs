@@ -94,6 +94,16 @@ impl<'a> Census<'a> {
         self.tagged_shapes.get(&(path, shape, tag)).copied().unwrap_or(0)
     }
 
+    /// Whether both values have as many structs of each shape at each path.
+    pub(super) fn has_shapes_of(&self, other: &Census<'_>) -> bool {
+        self.shapes == other.shapes
+    }
+
+    /// Like [`has_shapes_of`](Self::has_shapes_of), for each variant of a tagged enum.
+    pub(super) fn has_tagged_shapes_of(&self, other: &Census<'_>) -> bool {
+        self.tagged_shapes == other.tagged_shapes
+    }
+
     pub(super) fn shapes_at(&self, path: u64) -> impl Iterator<Item = u64> {
         self.shapes.range((path, 0)..=(path, u64::MAX)).map(|((_, shape), _)| *shape)
     }

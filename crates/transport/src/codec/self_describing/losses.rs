@@ -17,8 +17,8 @@ use super::token::{END, MAP, SEQUENCE, TRUE, UNIT, Writer};
 #[derive(Clone, Copy)]
 pub(super) struct UserType<'a> {
     pub(super) decodes: &'a dyn Fn(&[u8]) -> bool,
-    /// The length of the decoded value's new encoding.
-    pub(super) kept_len: &'a dyn Fn(&[u8]) -> Option<usize>,
+    /// The decoded value's new encoding.
+    pub(super) keeps: &'a dyn Fn(&[u8]) -> Option<Vec<u8>>,
 }
 
 /// Replaces the decoder's findings in `dropped`. `skipped` has the fields that `skip_serializing_if` has left out of `kept`.
@@ -37,7 +37,6 @@ pub(super) fn find(
     let ignored = std::mem::take(&mut dropped.fields);
     let mut comparison = Comparison {
         stored,
-        kept_len: kept.len(),
         before,
         after,
         ignored,
@@ -60,7 +59,6 @@ pub(super) fn find(
 
 struct Comparison<'a> {
     stored: &'a [u8],
-    kept_len: usize,
     before: Census<'a>,
     after: Census<'a>,
     /// The names that the decoder has seen ignored.
@@ -192,9 +190,11 @@ impl<'a> Comparison<'a> {
         (self.user_type.decodes)(&self.spoil(sample))
     }
 
-    /// An untagged enum or a flattened option also accepts a spoilt field, but by falling back to a smaller value.
+    /// An untagged enum or a flattened option also accepts a spoilt field, but by falling back to a value with other fields.
     fn has_no_effect(&self, sample: &Sample) -> bool {
-        (self.user_type.kept_len)(&self.spoil(sample)).is_some_and(|len| len >= self.kept_len)
+        let Some(kept) = (self.user_type.keeps)(&self.spoil(sample)) else { return false };
+        let census = Census::of(&kept, &BTreeSet::new(), Emptiness::IsData);
+        census.is_ok_and(|census| census.has_shapes_of(&self.after))
     }
 
     /// Whether `name` and the sample's name are aliases. Serde refuses a struct that has one field twice.
