@@ -26,11 +26,15 @@ pub(super) fn decode<'de, T: Deserialize<'de>>(
     dropped: &mut Dropped,
 ) -> Result<Decoded<T>> {
     let mut decode_as = |in_order| {
-        let mut decoder = Decoder::new(input, depth_max, dropped.clone(), in_order);
+        let mut decoder = Decoder::new(input, depth_max, Dropped::new(dropped.schema), in_order);
         let value = T::deserialize(&mut decoder)?;
         decoder.depth.finish()?;
         let trailing = decoder.reader.finish()?;
-        *dropped = decoder.dropped;
+        // Only an attempt that succeeds adds its findings.
+        dropped.has_removed_data |= decoder.dropped.has_removed_data;
+        for field in &decoder.dropped.fields {
+            dropped.note(field);
+        }
         dropped.is_from_newer |= decoder.reader.is_marked() && dropped.schema.is_exact();
         Ok(Decoded { value, trailing, is_doubtful: decoder.is_doubtful })
     };
