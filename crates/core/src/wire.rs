@@ -107,7 +107,17 @@ impl<B: Buffer, E: From<Error>> Reader<B, E> {
     #[doc(alias = "LEB128")]
     #[inline]
     pub fn varint(&mut self) -> Result<u64, E> {
-        let (mut value, mut shift) = (0, 0);
+        // Most lengths and counts have one byte.
+        if let Some(&small @ ..0x80) = self.unread().first() {
+            self.unread.skip(1);
+            return Ok(small.into());
+        }
+        self.long_varint()
+    }
+
+    fn long_varint(&mut self) -> Result<u64, E> {
+        let mut value = 0;
+        let mut shift = 0;
         loop {
             match self.u8()? {
                 2.. if shift == 63 => return Err(Error::VarintOverflow.into()),
