@@ -25,9 +25,12 @@ pub(super) fn encode(rows: &[(&RowKey, &Bytes)], block: &mut Vec<u8>) {
 
 pub(super) fn decode(block: &Bytes) -> io::Result<Vec<(RowKey, Bytes)>> {
     let count = number(block, 0)?;
-    (0..count)
-        .map(|at| row(block, at, count).map(|(key, value)| (key.into(), block.slice_ref(value))))
-        .collect()
+    let mut rows = Vec::with_capacity(count);
+    for at in 0..count {
+        let (key, value) = row(block, at, count)?;
+        rows.push((key.into(), block.slice_ref(value)));
+    }
+    Ok(rows)
 }
 
 /// Looks a value up by binary search.
