@@ -3,6 +3,7 @@
 pub(crate) mod batch;
 pub(crate) mod kv;
 pub(crate) mod lease;
+mod lease_calls;
 pub mod lock;
 pub(crate) mod scan;
 pub(crate) mod update;

@@ -16,15 +16,12 @@ use tokio::task::JoinSet;
 use crate::client::batch::{self, Batcher, Call, Kind};
 use crate::client::scan;
 use crate::types::error::Size;
-use crate::types::lease_info::LeaseInfo;
 use crate::types::message::{
     Command, Query, Reply, ScanPage, StoreCommand, StoreEvent, StoreQuery, accepted, encode_put, unexpected,
 };
 use crate::types::txn::{Compare, TxnResult};
 use crate::types::wire::{self, Wire};
-use crate::{
-    Condition, Entry, Error, Keys, Lease, LeaseId, Limits, Op, Revision, Scan, Store, Txn, Usage, Watch,
-};
+use crate::{Condition, Entry, Error, Keys, LeaseId, Limits, Op, Revision, Scan, Store, Txn, Usage, Watch};
 
 /// The store's API, from a [`Member`](crate::Member) or from [`connect`](Self::connect). Clones share the connection.
 ///
@@ -397,74 +394,6 @@ impl Kv {
         Watch::from_revision(self.clone(), keys.into(), revision, ReadToken::default())
     }
 
-    /// Grants a lease, and renews it in the background until it is dropped.
-    ///
-    /// ```
-    /// use std::time::Duration;
-    /// use quorate_kv::{Error, Kv, Lease};
-    ///
-    /// /// Keep the returned lease. After a drop or a crash, the key expires.
-    /// async fn announce(kv: &Kv) -> Result<Lease, Error> {
-    ///     let lease = kv.lease(Duration::from_secs(10)).await?;
-    ///     kv.put_with_lease("workers/7", "10.0.0.7:8080", lease.id()).await?;
-    ///     Ok(lease)
-    /// }
-    /// ```
-    pub async fn lease(&self, ttl: Duration) -> Result<Lease, Error> {
-        Lease::start(self.clone(), self.lease_call(Command::Grant(ttl))).await
-    }
-
-    /// Renews an existing lease, now and then in the background. It fails with [`Error::LeaseNotFound`] if the lease has ended.
-    pub async fn keep_alive(&self, lease: LeaseId) -> Result<Lease, Error> {
-        Lease::start(self.clone(), self.lease_call(Command::Renew(lease))).await
-    }
-
-    /// Grants a lease that ends after `ttl`, from 100 ms to 365 days, unless it is [renewed](Self::renew).
-    pub async fn grant(&self, ttl: Duration) -> Result<LeaseId, Error> {
-        Ok(self.lease_call(Command::Grant(ttl)).await?.0)
-    }
-
-    /// Starts a lease's time to live again, ahead of this client's other calls. It fails with [`Error::LeaseNotFound`] if the
-    /// lease has ended.
-    pub async fn renew(&self, lease: LeaseId) -> Result<(), Error> {
-        self.lease_call(Command::Renew(lease)).await.map(drop)
-    }
-
-    /// The time until a lease ends. It fails with [`Error::LeaseNotFound`] if the lease has ended.
-    pub async fn time_to_live(&self, lease: LeaseId) -> Result<Duration, Error> {
-        Ok(self.lease_call(Command::Inspect(lease)).await?.1)
-    }
-
-    /// Ends a lease, and deletes its keys in one revision. It fails with [`Error::LeaseNotFound`] if it has ended.
-    pub async fn revoke(&self, lease: LeaseId) -> Result<(), Error> {
-        self.propose(Command::Revoke(lease)).await.map(drop)
-    }
-
-    /// Lists all leases by ID, each with its first keys. A long list is read in pages, so it is not of one moment.
-    ///
-    /// # Errors
-    ///
-    /// [`ClientError::VersionRequired`] from a server of release 0.1.3 or earlier.
-    pub async fn leases(&self) -> Result<Vec<LeaseInfo>, Error> {
-        let mut all = Vec::new();
-        let mut rest = Some(LeaseId::from(0));
-        while let Some(first) = rest {
-            match self.query(self.consistency, Query::Leases(first)).await {
-                Ok(Reply::Leases { leases, next }) => {
-                    all.extend(leases);
-                    rest = next;
-                }
-                Ok(other) => return Err(unexpected(&other)),
-                Err(Error::Client(ClientError::Codec(_))) => {
-                    let cause = "listing leases needs release 0.1.4 on the server";
-                    return Err(ClientError::VersionRequired(cause.to_owned()).into());
-                }
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(all)
-    }
-
     /// The store's revision, size and limits.
     pub async fn usage(&self) -> Result<Usage, Error> {
         match self.query(self.consistency, Query::Usage).await? {
@@ -559,7 +488,7 @@ impl Kv {
         .await
     }
 
-    async fn propose(&self, command: Command) -> Result<Reply, Error> {
+    pub(super) async fn propose(&self, command: Command) -> Result<Reply, Error> {
         accepted(match command {
             Command::Renew(_) => self.client.propose_urgent(StoreCommand(command)).await?,
             _ => self.client.propose(StoreCommand(command)).await?,
@@ -573,13 +502,6 @@ impl Kv {
     ) -> Result<Limits, Error> {
         match self.propose(Command::ChangeLimits { bytes_max, history_bytes_max }).await? {
             Reply::Usage(usage) => Ok(usage.limits),
-            other => Err(unexpected(&other)),
-        }
-    }
-
-    async fn lease_call(&self, command: Command) -> Result<(LeaseId, Duration), Error> {
-        match self.propose(command).await? {
-            Reply::Lease { id, remaining } => Ok((id, remaining)),
             other => Err(unexpected(&other)),
         }
     }
