@@ -24,7 +24,7 @@ struct Took {
 /// A key and a version.
 type Pair = (u64, u64);
 
-/// What is told of a session: its name, its unit, and how it is read.
+/// A figure of a session: its name, its unit, and how it is read.
 type Figure = (&'static str, &'static str, fn(&Took) -> f64);
 
 pub(crate) fn rows() {

@@ -122,7 +122,7 @@ pub(crate) enum OfflineCommand {
         #[arg(long)]
         yes: bool,
     },
-    /// Make a stopped node the only voter of a new cluster, after a majority is lost for good
+    /// Make a stopped node the only voter of a new cluster, after a majority is permanently lost
     Recover {
         #[command(flatten)]
         source: Source,

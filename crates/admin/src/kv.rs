@@ -79,7 +79,7 @@ pub(crate) enum Command {
     },
     /// List the leases, with their first keys. Each holder of a lock and each waiter has one
     Leases,
-    /// End a lease, and delete its keys. That frees a lock, and its holder is told
+    /// End a lease, and delete its keys. That frees a lock, and notifies its holder
     RevokeLease {
         /// The ID, as `leases` prints it
         #[arg(id = "lease", value_name = "ID")]

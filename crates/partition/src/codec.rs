@@ -51,7 +51,7 @@ pub(crate) fn encode(kind: u8, write: impl FnOnce(&mut Writer)) -> Vec<u8> {
     writer.0
 }
 
-/// `extend` runs after `read`, and is told whether the fields of version 2 follow.
+/// `extend` runs after `read`, with a flag that says whether the fields of version 2 follow.
 pub(crate) fn decode<T>(
     kind: u8,
     bytes: &[u8],

@@ -104,7 +104,7 @@ fn notes(replica: &Replica) -> impl Iterator<Item = (&'static str, &'static str)
         (
             replica.is_quarantined,
             "quarantined",
-            "its state was damaged or contradicted by a majority, and a recovery from it may keep wrong data for good",
+            "its state was damaged or contradicted by a majority, and a recovery from it may keep wrong data permanently",
         ),
         (
             replica.is_rebuilding,

@@ -65,7 +65,7 @@ struct Shared {
     networks: [Network; 2],
 }
 
-/// What a client of an unknown group is told.
+/// The refusal that a client of an unknown group gets.
 struct Names {
     text: String,
     /// The groups that the node may still start.
