@@ -113,13 +113,13 @@ struct Layouts<R: Record> {
 fn layout<R: Record>(rng: &mut Rng) -> Layouts<R> {
     let mut layouts = Layouts {
         list: Vec::new(),
-        set: HashSet::new(),
-        map: HashMap::new(),
-        pairs: HashMap::new(),
-        tagged: HashMap::new(),
-        adjacent: HashMap::new(),
-        untagged: HashMap::new(),
-        flat: HashMap::new(),
+        set: HashSet::default(),
+        map: HashMap::default(),
+        pairs: HashMap::default(),
+        tagged: HashMap::default(),
+        adjacent: HashMap::default(),
+        untagged: HashMap::default(),
+        flat: HashMap::default(),
     };
     let chosen = rng.next_u64() % 8;
     for key in 0..=(rng.next_u64() % 6) as u8 {
