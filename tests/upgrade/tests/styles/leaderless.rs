@@ -15,12 +15,7 @@ macro_rules! version {
 
             use super::*;
 
-            pub(super) async fn start(
-                network: &MemoryNetwork,
-                file: &Path,
-                node: u64,
-                is_first: bool,
-            ) -> Store {
+            pub(super) fn config(node: u64, is_first: bool) -> Config {
                 let view = View::new(3, (1..=4_u64).map(|node| Member::new(node.into())));
                 let mut config = Config::new(node.into(), view);
                 let modes =
@@ -29,6 +24,16 @@ macro_rules! version {
                 config.start = if is_first { Start::Found } else { Start::Join };
                 // The wall clock does not follow Tokio's paused clock.
                 config.drift_max = Duration::from_secs(30);
+                config
+            }
+
+            pub(super) async fn start(
+                network: &MemoryNetwork,
+                file: &Path,
+                node: u64,
+                is_first: bool,
+            ) -> Store {
+                let config = config(node, is_first);
                 Store::start(Arc::new(network.join(node.into())), Redb::open(file).unwrap(), config)
                     .await
                     .unwrap()
@@ -115,4 +120,42 @@ async fn a_store_is_upgraded_one_node_at_a_time_and_then_changes_members() {
     news[1].replace_node(4, 1).await.unwrap();
     use_all(&olds, &news).await;
     assert!(news.iter().all(|store| store.progress().mismatches.is_empty()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn data_types_and_expiry_are_refused_until_all_members_are_upgraded() {
+    use current::quorum::error::{Error, StoreError};
+    use current::quorum::{Keyspace, Store};
+
+    let network = MemoryNetwork::new(1.into());
+    let directory = tempfile::tempdir().unwrap();
+    let file = |node: u64| directory.path().join(node.to_string());
+    let mut olds = Vec::new();
+    for node in 1..=4 {
+        olds.push(old::start(&network, &file(node), node, true).await);
+    }
+    for store in &olds {
+        store.filled().await.unwrap();
+    }
+    let mut news = Vec::new();
+    for (step, node) in (0..).zip((1..=4).rev()) {
+        old::step(&olds[0], step).await;
+        olds.pop().unwrap().shutdown().await;
+        let config = new::config(node, false).keyspace("carts".into(), Keyspace::SET);
+        let storage = current::Redb::open(file(node)).unwrap();
+        let store = Store::start(Arc::new(network.join(node.into())), storage, config).await.unwrap();
+        store.filled().await.unwrap();
+        news.push(store);
+
+        let sessions =
+            news[0].last_writer(current::KeyspaceId::new(1)).unwrap().within(Duration::from_secs(30));
+        let expiring = sessions.put_with_ttl("session", "ada", Duration::from_secs(3600)).await;
+        let added = news[0].set("carts").unwrap().add("ada", "book").await;
+        for result in [expiring, added] {
+            let is_refused = matches!(result, Err(StoreError::Failed(Error::Unsupported { .. })));
+            assert!(if olds.is_empty() { result.is_ok() } else { is_refused }, "{result:?}");
+        }
+    }
+    new::step(&news[3], 4).await;
+    assert!(news[3].set("carts").unwrap().get("ada").await.unwrap().contains("book"));
 }

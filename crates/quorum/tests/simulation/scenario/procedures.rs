@@ -177,9 +177,8 @@ impl Scenario {
             let is_open = view.next.is_some() || has_rival || cores().any(|core| core.view().next.is_some());
             if (is_idle && is_open) || self.rng.chance(50_000) && view.next.is_some() {
                 let node = self.any_node();
-                let others =
-                    (1..=self.options.nodes).map(NodeId::new).filter(|node| view.member(*node).is_none());
-                let change = others.fold(MemberChange::new(), MemberChange::remove_node);
+                // A change that asks for nothing ends the open one.
+                let change = MemberChange::new();
                 self.world.task(node, Duration::ZERO, Task::Procedure(Procedure::Change(change)));
             }
             self.run_until(self.world.now() + self.options.resend_after)?;
