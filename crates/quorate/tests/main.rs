@@ -5,6 +5,7 @@ mod backups;
 mod config;
 mod embedding;
 mod fixture;
+
 mod networks;
 mod procedures;
 mod routes;

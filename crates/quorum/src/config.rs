@@ -23,7 +23,8 @@ use crate::view::{Strategy, View, ZonedRendezvous};
 /// [`Event::Mismatch`](crate::Event::Mismatch). A node does not start if they contradict its stored records.
 ///
 /// ```
-/// use quorate_quorum::{Config, Keyspace, KeyspaceId, Member, NodeId, View};
+/// use quorate_quorum::{Config, Keyspace, KeyspaceId, NodeId, View};
+/// use quorate_quorum::view::Member;
 /// use quorate_quorum::config::Repair;
 ///
 /// let nodes = [1, 2, 3].map(NodeId::new);

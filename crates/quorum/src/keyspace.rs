@@ -157,6 +157,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
+    #[cfg(feature = "driver")]
     pub(crate) const fn manner(self) -> Manner {
         match self {
             Self::Plain(manner) => manner,

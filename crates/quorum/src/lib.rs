@@ -146,7 +146,9 @@ pub use quorate_storage::{KeyspaceId, MemoryStorage};
 pub use store::QUORUM_PROTOCOL;
 #[cfg(feature = "driver")]
 pub use store::{Builder, Store};
-pub use view::{Member, View};
+#[doc(hidden)]
+pub use view::Member;
+pub use view::View;
 
 // Lets the crate's own modules import any public type from the root.
 #[cfg(feature = "procedures")]

@@ -64,7 +64,6 @@ pub struct Node {
     /// When the timers last ran.
     woken: Time,
     /// Whether the node has found a cluster behind its seed, and has neither become a member nor been removed.
-    #[cfg_attr(not(feature = "procedures"), expect(dead_code, reason = "only a procedure adds a node"))]
     is_joining: bool,
     /// Whether the node has reserved its stop.
     pub(crate) may_stop: bool,

@@ -69,7 +69,11 @@ impl Action {
     /// Writes a last-writer-wins value that expires after `ttl`.
     #[doc(alias("TTL", "time to live"))]
     pub fn put_with_ttl(level: Level, value: Bytes, ttl: Duration) -> Self {
-        Self::Put { level, value: Some(value), context: Context { ttl: Some(ttl), ..Context::default() } }
+        Self::Put {
+            level,
+            value: Some(value),
+            context: Context { ttl: Some(Box::new(ttl)), ..Context::default() },
+        }
     }
 }
 
@@ -98,8 +102,9 @@ pub struct Context {
     pub(crate) seen: Seen,
     /// The observed causal writes that may reappear under another dot.
     pub(crate) writes: Vec<u64>,
-    /// The time to live of the write. It is here because `Action` is a released type that cannot gain a field.
-    pub(crate) ttl: Option<Duration>,
+    /// The time to live of the write. It is here because `Action` is a released type that cannot gain a field. The box
+    /// keeps the size of a context unchanged.
+    pub(crate) ttl: Option<Box<Duration>>,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]

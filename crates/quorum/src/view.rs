@@ -85,7 +85,8 @@ impl From<u64> for Member {
 ///    caught up ([`Event::Filled`](crate::Event::Filled)). Former replicas then delete their copies.
 ///
 /// ```
-/// use quorate_quorum::{Member, NodeId, View};
+/// use quorate_quorum::{NodeId, View};
+/// use quorate_quorum::view::Member;
 ///
 /// let members = |count| (1..=count).map(NodeId::new).map(Member::new);
 /// let joint = View::new(3, members(3)).joint(members(4));

@@ -15,7 +15,8 @@ use quorate_quorum::config::AntiEntropy;
 use quorate_quorum::config::Start;
 use quorate_quorum::hints::HintsOnDisk;
 use quorate_quorum::storage::Redb;
-use quorate_quorum::{Config, Handle, Keyspace, KeyspaceId, Level, Member as Replica, Store, View};
+use quorate_quorum::view::Member as Replica;
+use quorate_quorum::{Config, Handle, Keyspace, KeyspaceId, Level, Store, View};
 use quorate_transport::Transport;
 
 use self::operations::{CAUSAL, Keyspaces, LATEST, STRONG, together};

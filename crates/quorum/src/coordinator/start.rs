@@ -263,14 +263,14 @@ fn at_least(level: Level, floor: Floor, majority: u8) -> Level {
 fn new_feature(action: &Action, kind: Kind, has_session: bool) -> Result<Option<&'static str>, Error> {
     let invalid = |field, reason| Err(Error::Invalid { field, reason });
     let ttl = match action {
-        Action::Put { context, .. } | Action::PutSloppy { context, .. } => context.ttl,
+        Action::Put { context, .. } | Action::PutSloppy { context, .. } => context.ttl.as_deref(),
         _ => None,
     };
     if let Some(ttl) = ttl {
         if kind != Kind::Plain(Manner::LastWriter) {
             return invalid("ttl", "only a last-writer-wins value can expire");
         }
-        if !TTL_RANGE.contains(&ttl) {
+        if !TTL_RANGE.contains(ttl) {
             return invalid("ttl", "must be between a millisecond and 100 years");
         }
         return Ok(Some("a time to live"));

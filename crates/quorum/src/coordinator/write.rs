@@ -52,7 +52,7 @@ impl Coordinator {
         };
         let stamp = Stamp { hybrid, store: cx.store };
         let dependencies = dependencies.without_latest();
-        let expires = context.ttl.map(|ttl| hybrid.time() + ttl);
+        let expires = context.ttl.as_deref().map(|ttl| hybrid.time() + *ttl);
         let record =
             Record::LastWriter(Latest { stamp, value: value.clone(), dependencies, expires }).encode();
         let context = Context { seen: Seen::Stamp(stamp), ..Context::default() };

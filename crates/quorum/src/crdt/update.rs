@@ -60,6 +60,7 @@ impl Update {
     }
 
     /// Whether it changes nothing.
+    #[cfg(feature = "driver")]
     pub(crate) fn is_empty(&self) -> bool {
         *self == Self::empty(self.data_type)
     }

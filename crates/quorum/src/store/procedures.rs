@@ -18,6 +18,9 @@ impl Store {
     /// # let seed = "memory:1";
     /// # let transport = std::sync::Arc::new(network.join(NodeId::new(4)));
     /// let config = Config::for_node(4)
+    /// #   .keyspace("carts".into(), Keyspace::SET)
+    /// #   .keyspace("orders".into(), Keyspace::MAP)
+    /// #   .keyspace("views".into(), Keyspace::COUNTER)
     ///     .keyspace(CARTS, Keyspace::CAUSAL)
     ///     .keyspace(PROFILES, Keyspace::LAST_WRITER)
     ///     .keyspace(FLAGS, Keyspace::REGISTER)

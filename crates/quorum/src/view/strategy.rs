@@ -53,7 +53,8 @@ impl std::fmt::Debug for dyn Strategy {
 /// Adapts a [`Placement`], such as a consistent hash ring from `quorate-ring`. It is rebuilt when the members change.
 ///
 /// ```
-/// use quorate_quorum::{Config, Member, NodeId, View};
+/// use quorate_quorum::{Config, NodeId, View};
+/// use quorate_quorum::view::Member;
 /// use quorate_quorum::view::Placed;
 /// use quorate_ring::Ring;
 /// let members = (1..=5).map(|node| Member::new(NodeId::new(node)));

@@ -112,7 +112,11 @@ impl MemoryNetwork {
     }
 
     /// Heals all partitions.
-    #[doc(alias = "heal_all")]
+    pub fn heal_all(&self) {
+        self.mend_all();
+    }
+
+    /// The earlier name of [`heal_all`](Self::heal_all).
     pub fn mend_all(&self) {
         let mut net = self.0.lock();
         for (from, to) in std::mem::take(&mut net.cuts) {

@@ -156,12 +156,12 @@ pub(super) fn read_duration(reader: &mut Reader) -> Result<Duration, WireError> 
 
 fn put_context(context: &Context, out: &mut BytesMut) {
     put_bytes(&context.to_bytes(), out);
-    put_optional(out, context.ttl, put_duration);
+    put_optional(out, context.ttl.as_deref().copied(), put_duration);
 }
 
 fn read_context(reader: &mut Reader) -> Result<Context, WireError> {
     let mut context = Context::from_bytes(&read_bytes(reader)?)?;
-    context.ttl = reader.optional(read_duration)?;
+    context.ttl = reader.optional(read_duration)?.map(Box::new);
     Ok(context)
 }
 
