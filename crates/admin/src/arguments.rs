@@ -95,6 +95,10 @@ pub(crate) enum Action {
     #[cfg(feature = "kv")]
     #[command(flatten)]
     Kv(crate::kv::Command),
+    /// Administer a leaderless store of quorate-quorum
+    #[cfg(feature = "quorum")]
+    #[command(subcommand)]
+    Quorum(crate::quorum::Command),
     /// Administer a running cluster of quorate-sharded
     #[cfg(feature = "sharded")]
     #[command(subcommand)]

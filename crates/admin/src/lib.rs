@@ -9,6 +9,8 @@ mod kv;
 #[cfg(feature = "offline")]
 mod offline;
 mod output;
+#[cfg(feature = "quorum")]
+mod quorum;
 #[cfg(feature = "sharded")]
 mod sharded;
 
@@ -49,6 +51,8 @@ pub fn run(arguments: impl IntoIterator<Item: Into<OsString> + Clone>) -> ExitCo
         }
         #[cfg(feature = "kv")]
         Action::Kv(command) => (command.has_effect(), kv::run(&arguments, command)),
+        #[cfg(feature = "quorum")]
+        Action::Quorum(command) => (command.has_effect(), quorum::run(&arguments, command)),
         #[cfg(feature = "sharded")]
         Action::Sharded(command) => {
             (command.has_effect(), execute(command.has_effect(), sharded::run(&arguments, command)))
@@ -70,6 +74,10 @@ pub fn run(arguments: impl IntoIterator<Item: Into<OsString> + Clone>) -> ExitCo
 }
 
 fn outcome(error: &Failure) -> Option<Outcome> {
+    #[cfg(feature = "quorum")]
+    if let Some(error) = error.downcast_ref::<quorate_quorum::admin::AdminError>() {
+        return Some(error.outcome());
+    }
     #[cfg(feature = "sharded")]
     if let Some(error) = error.downcast_ref::<quorate_sharded::Error>() {
         return Some(error.outcome());

@@ -6,6 +6,7 @@
 mod disputes;
 mod kv;
 mod offline;
+mod quorum;
 mod sharded;
 
 use std::path::Path;

@@ -5,6 +5,8 @@ use std::time::Duration;
 use quorate::cluster::{Client, Cluster, Error, Event, Handle, Replicated};
 use quorate::discovery::Instance;
 use quorate::driver::handle::Stop;
+use quorate::replication::quorum::admin::Admin;
+use quorate::replication::quorum::procedure::MemberChange;
 use quorate::replication::quorum::{Keyspace, KeyspaceId, Store};
 
 use crate::fixture::{CLIENT_SECRET, Counter, Counters, Deployment, SECRET, alone, soon};
@@ -158,4 +160,28 @@ async fn a_services_group_and_file_never_change() {
     let directory = deployment.path(0);
     assert_eq!(quorate::raft::Log::open(directory.join("log")).unwrap().groups(), [41_448_534_490_885]);
     assert!(directory.join("db-0.redb").exists());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leaderless_store_serves_its_operator() {
+    let deployment = Deployment::new();
+    let start = async |node| {
+        let cluster = deployment.start(deployment.config(node)).await;
+        cluster.quorum("users", [(USERS, Keyspace::LAST_WRITER)]).await.unwrap();
+        soon(cluster.ready()).await.unwrap();
+        cluster
+    };
+    let (_a, _b, lost) = tokio::join!(Box::pin(start(0)), Box::pin(start(1)), Box::pin(start(2)));
+    let admin = Admin::new(std::sync::Arc::new(deployment.network.join(1.into())), "memory:seed");
+    assert!(admin.status().await.unwrap().is_healthy());
+    assert_eq!(admin.backup(deployment.path("backup")).await.unwrap().len(), 3);
+
+    deployment.network.isolate(lost.node_id());
+    let status = admin.status().await.unwrap();
+    let silent = Vec::from_iter(status.nodes.iter().filter(|node| node.details.is_none()));
+    assert_eq!(silent.len(), 1);
+    assert_eq!(silent[0].address.as_deref(), Some("memory:host-2"));
+    let removed = admin.change_members(MemberChange::new().remove_node(lost.node_id())).await.unwrap();
+    assert_eq!(removed.unreachable, [lost.node_id()]);
+    assert!(admin.status().await.unwrap().is_healthy());
 }

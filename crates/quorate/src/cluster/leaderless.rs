@@ -8,7 +8,7 @@ use std::time::Duration;
 use quorate_core::{InvalidConfig, NodeId};
 use quorate_replication::quorum::storage::{Redb, Storage, StorageError};
 use quorate_replication::quorum::view::Zone;
-use quorate_replication::quorum::{Config, Keyspace, KeyspaceId, Member, Seed, Store};
+use quorate_replication::quorum::{Config, Keyspace, KeyspaceId, Member, Seed, Store, admin};
 
 use super::config::group_of;
 use super::directory::Kind;
@@ -18,7 +18,7 @@ use super::{Cluster, Error, Handle};
 
 impl Cluster {
     /// Starts the node's leaderless store, with these keyspaces. Each key has three replicas, or `size` if that is less. A node keeps the
-    /// zone with which it joined.
+    /// zone with which it joined. `quorate-admin quorum` administers the store.
     ///
     /// Call it after the other services. Without data it waits until it has found the other nodes, for at most a day, so
     /// call it beside [`run`](Self::run) while you [add](super::Config::adding) it.
@@ -73,7 +73,7 @@ impl Cluster {
         let store = tokio::select! {
             biased;
             stop = self.stopped() => return Err(Error::Stopped(stop)),
-            store = Store::builder(transport, storage, config).seed(seed).start() => store,
+            store = Store::builder(Arc::clone(&transport), storage, config).seed(seed).start() => store,
         };
         let store = store.map_err(|error| match self.config.node {
             Some(_) if has_data && !is_marked && !await_restore => {
@@ -91,14 +91,17 @@ impl Cluster {
                 damaged.display()
             )))
         } else {
-            Ok(())
+            admin::Server::start(&store, transport).map_err(|error| slot.failed(error))
         };
-        if let Err(error) = checked {
-            store.shutdown().await;
-            return Err(error);
-        }
+        let server = match checked {
+            Ok(server) => server,
+            Err(error) => {
+                store.shutdown().await;
+                return Err(error);
+            }
+        };
         let node = self.node_id();
-        slot.fill(store.clone(), None, move |store| store.view().is_member(node)).await.map(|()| store)
+        slot.fill(store.clone(), server, move |store| store.view().is_member(node)).await.map(|()| store)
     }
 }
 

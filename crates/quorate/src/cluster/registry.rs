@@ -8,7 +8,7 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all, try_join_all};
 use quorate_core::InvalidConfig;
 use quorate_driver::handle::{Replicated, Stop, Unhealthy, UnsafeToStop};
-use quorate_raft::client::{Server, ServiceNames};
+use quorate_raft::client::ServiceNames;
 use quorate_raft::{Node, StateMachine};
 use quorate_transport::Transport;
 
@@ -57,7 +57,7 @@ struct Running<H, F> {
     handle: H,
     has_data: F,
     /// It serves the clients or the operator, unless the handle does.
-    _server: Option<Server>,
+    _server: Box<dyn Send + Sync>,
 }
 
 impl<H: Replicated, F: Fn(&H) -> bool + Send + Sync> Service for Running<H, F> {
@@ -294,14 +294,14 @@ impl Slot<'_> {
         self
     }
 
-    /// Records the started service, or stops it again if the node has stopped meanwhile.
+    /// Records the started service, or stops it again if the node has stopped meanwhile. `server` is kept as long as the service.
     pub(super) async fn fill<H: Replicated + 'static>(
         self,
         handle: H,
-        server: Option<Server>,
+        server: impl Send + Sync + 'static,
         has_data: impl Fn(&H) -> bool + Send + Sync + 'static,
     ) -> Result<(), Error> {
-        let service: Arc<dyn Service> = Arc::new(Running { handle, has_data, _server: server });
+        let service: Arc<dyn Service> = Arc::new(Running { handle, has_data, _server: Box::new(server) });
         {
             let State { entries, is_closed, .. } = &mut *self.registry.lock();
             if let Some(entry) = entries.get_mut(self.name).filter(|_| !*is_closed) {

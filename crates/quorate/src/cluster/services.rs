@@ -51,7 +51,7 @@ impl Cluster {
         let (log, server) = (shared.directory.log.group(config.group), ServerConfig::default().with_admin());
         let member = Member::start_with(config, log, Arc::clone(&shared.transport), store, server).await;
         let member = member.map_err(|error| slot.failed(error))?;
-        slot.with_group(member.node()).fill(member.clone(), None, |member| has_data(member.node())).await?;
+        slot.with_group(member.node()).fill(member.clone(), (), |member| has_data(member.node())).await?;
         self.handles.add_kv(name, &member);
         Ok(member)
     }
@@ -103,7 +103,7 @@ impl Cluster {
         let node = node.map_err(|error| slot.failed(error))?;
         let server =
             Server::start(&node, ServerConfig::default().with_admin()).map_err(|error| slot.failed(error))?;
-        slot.with_group(&node).fill(node.clone(), Some(server), has_data).await?;
+        slot.with_group(&node).fill(node.clone(), server, has_data).await?;
         self.handles.add_raft(name, &node);
         Ok(node)
     }
@@ -169,7 +169,7 @@ impl Cluster {
         let has_data = move |server: &quorate_sharded::Server<S>| {
             stored > 1 || !super::Handle::status(server).ranges.is_empty()
         };
-        slot.fill(server, None, has_data).await?;
+        slot.fill(server, (), has_data).await?;
         self.handles.add_sharded(name, &client);
         Ok(client)
     }
@@ -191,7 +191,7 @@ impl Cluster {
         let admin = Server::admin_only(server.raft()).map_err(|error| slot.failed(error))?;
         let discovery = Discovery::new(server.client());
         let node = server.raft().clone();
-        slot.with_group(&node).fill(server, Some(admin), |server| has_data(server.raft())).await?;
+        slot.with_group(&node).fill(server, admin, |server| has_data(server.raft())).await?;
         self.handles.add_raft(name, &node);
         Ok(discovery)
     }

@@ -32,7 +32,7 @@ impl Cluster {
         let node = Node::start(config, log, machine, Arc::clone(&shared.transport)).await;
         let node = node.map_err(|error| slot.failed(error))?;
         let server = Server::admin_only(&node).map_err(|error| slot.failed(error))?;
-        slot.with_group(&node).fill(node.clone(), Some(server), has_data).await?;
+        slot.with_group(&node).fill(node.clone(), server, has_data).await?;
         self.handles.add_raft(name, &node);
         Ok(node)
     }

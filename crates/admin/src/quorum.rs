@@ -1,0 +1,155 @@
+//! The commands for a leaderless store of `quorate-quorum`.
+
+mod files;
+mod status;
+
+use std::path::{Path, PathBuf};
+
+use clap::Subcommand;
+use quorate_quorum::NodeId;
+use quorate_quorum::admin::{Admin, AdminError, BackupFile};
+use quorate_quorum::procedure::{Completed, MemberChange};
+use serde_json::{Value, json};
+
+use crate::arguments::Arguments;
+use crate::output::{Report, table, with_progress};
+use crate::{Failure, connect};
+
+#[derive(Subcommand)]
+pub(crate) enum Command {
+    /// List the nodes, with their health and their background work
+    Status,
+    /// The same, but fail unless all nodes are healthy
+    Health,
+    /// Move the keys off live or dead nodes, and remove those nodes. Name all dead nodes in one command
+    RemoveNode {
+        /// The nodes
+        #[arg(required = true, value_name = "NODE")]
+        nodes: Vec<NodeId>,
+        /// Go on even if too many nodes are dead. Writes that only these nodes held are lost, and the nodes must stay off
+        #[arg(long, requires = "yes")]
+        lost: bool,
+        /// Accept the loss
+        #[arg(long, requires = "lost")]
+        yes: bool,
+    },
+    /// Bring each write to all its replicas, and refetch corrupt records. All members must be up
+    Repair,
+    /// Download a backup of each member
+    Backup {
+        /// A new or empty directory on this machine
+        directory: PathBuf,
+    },
+    /// Check backup files, and describe them. It needs no server
+    Verify {
+        /// The files
+        #[arg(required = true, value_name = "FILE")]
+        files: Vec<PathBuf>,
+    },
+    /// Write one stopped node's storage from that node's backup. It needs no server, and overwrites nothing
+    Restore {
+        /// The node's backup file
+        backup: PathBuf,
+        /// The file that the node opens; for `quorate::Cluster`, SERVICE.quorum.redb in the node's directory
+        storage: PathBuf,
+    },
+}
+
+impl Command {
+    /// Whether it changes the cluster.
+    pub(crate) fn has_effect(&self) -> bool {
+        matches!(self, Self::RemoveNode { .. } | Self::Repair)
+    }
+}
+
+pub(crate) fn run(arguments: &Arguments, command: &Command) -> Result<Report, Failure> {
+    match command {
+        Command::Status => {
+            online(arguments, command, async |admin| Ok(status::describe(&admin.status().await?)))
+        }
+        Command::Health => online(arguments, command, async |admin| {
+            let status = admin.status().await?;
+            Ok(Report { status: (!status.is_healthy()).into(), ..status::describe(&status) })
+        }),
+        Command::RemoveNode { nodes, lost, .. } => online(arguments, command, async |admin| {
+            let remove = if *lost { MemberChange::remove_lost_node } else { MemberChange::remove_node };
+            let change = nodes.iter().copied().fold(MemberChange::new(), remove);
+            let completed = admin.change_members(change).await.map_err(in_shell_terms)?;
+            Ok(completion(format!("removed {}, which can be switched off", list(nodes)), &completed))
+        }),
+        Command::Repair => online(arguments, command, async |admin| {
+            let completed = admin.repair().await.map_err(in_shell_terms)?;
+            Ok(completion("all replicas are up to date".to_owned(), &completed))
+        }),
+        Command::Backup { directory } => {
+            online(arguments, command, async |admin| backup(admin, directory).await)
+        }
+        Command::Verify { files } => files::verify(files),
+        Command::Restore { backup, storage } => files::restore(backup, storage),
+    }
+}
+
+fn online(
+    arguments: &Arguments,
+    command: &Command,
+    work: impl AsyncFnOnce(&Admin) -> Result<Report, Failure>,
+) -> Result<Report, Failure> {
+    crate::execute(command.has_effect(), async {
+        let (transport, seed) = connect::transport(arguments)?;
+        let admin = Admin::new(transport, seed).with_timeout(arguments.timeout);
+        with_progress(work(&admin), async || "waiting for the cluster".into()).await
+    })
+}
+
+/// A procedure's error gives its advice in the terms of the Rust API.
+fn in_shell_terms(mut error: AdminError) -> AdminError {
+    if let AdminError::Failed { reason, .. } = &mut error {
+        *reason =
+            reason.replace("`MemberChange`", "`remove-node`").replace("`remove_lost_node`", "`--lost --yes`");
+    }
+    error
+}
+
+fn completion(summary: String, completed: &Completed) -> Report {
+    let members = completed.view.nodes();
+    let lost_keys =
+        Vec::from_iter(completed.lost_keys.iter().map(
+            |key| json!({ "keyspace": key.keyspace.get(), "key": key.bytes.escape_ascii().to_string() }),
+        ));
+    let mut text = format!("{summary}; the members are {}\n", list(&members));
+    if !completed.unreachable.is_empty() {
+        let nodes = list(&completed.unreachable);
+        text += &format!("no answer from {nodes}, which may hold the only copy of a write below QUORUM\n");
+    }
+    for key in &completed.lost_keys {
+        text +=
+            &format!("\"{}\" in {} may have lost its latest write\n", key.bytes.escape_ascii(), key.keyspace);
+    }
+    let json = json!({
+        "result": "done",
+        "members": ids(&members),
+        "unreachable": ids(&completed.unreachable),
+        "lost_keys": lost_keys,
+    });
+    Report { text, json, status: 0 }
+}
+
+async fn backup(admin: &Admin, directory: &Path) -> Result<Report, Failure> {
+    let files = admin.backup(directory).await?;
+    let row =
+        |file: &BackupFile| [file.node.to_string(), file.path.display().to_string(), file.bytes.to_string()];
+    let object = |file: &BackupFile| json!({ "node": file.node.to_string(), "file": file.path.display().to_string(), "bytes": file.bytes });
+    Ok(Report {
+        text: table(["NODE", "FILE", "BYTES"], files.iter().map(row)),
+        json: json!({ "result": "done", "files": Value::from_iter(files.iter().map(object)) }),
+        status: 0,
+    })
+}
+
+fn ids(nodes: &[NodeId]) -> Vec<String> {
+    nodes.iter().map(NodeId::to_string).collect()
+}
+
+fn list(nodes: &[NodeId]) -> String {
+    ids(nodes).join(", ")
+}
