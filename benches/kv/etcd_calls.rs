@@ -5,7 +5,7 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic_prost::ProstCodec;
 
 use crate::etcd::Connection;
-use crate::load::Client;
+use crate::load::{Client, Watcher};
 
 impl Client for Connection {
     async fn put(&mut self, key: &[u8], value: &[u8]) {
@@ -16,7 +16,9 @@ impl Client for Connection {
         let found = self.call::<RangeResponse>("/etcdserverpb.KV/Range", Key { key: key.to_vec() }).await;
         found.expect("the read succeeds").kvs.first().map_or(0, |pair| pair.value.len())
     }
+}
 
+impl Watcher for Connection {
     async fn watch(&mut self, key: &[u8], count: usize) -> Vec<BoxStream<'static, Vec<u8>>> {
         let requests = vec![WatchRequest { create: Some(Key { key: key.to_vec() }) }; count];
         let (requests, path) = (stream::iter(requests).chain(stream::pending()), "/etcdserverpb.Watch/Watch");

@@ -10,8 +10,11 @@ use tokio::time::{Instant, sleep_until};
 
 pub(crate) trait Client: Clone + Send + Sync + 'static {
     fn put(&mut self, key: &[u8], value: &[u8]) -> impl Future<Output = ()> + Send;
-    /// Returns the length of the value, from a linearizable read.
+    /// Returns the length of the value. The read is linearizable, except in the leaderless store.
     fn get(&mut self, key: &[u8]) -> impl Future<Output = usize> + Send;
+}
+
+pub(crate) trait Watcher: Client {
     /// Starts `count` watches of a key. Each value is yielded once for each watch, by one of the streams.
     fn watch(
         &mut self,
@@ -92,7 +95,7 @@ pub(crate) async fn measure_load(clients: &[impl Client], operation: Operation, 
 
 /// The 99th percentile of the milliseconds until a watcher has a value. Puts are due at a fixed rate, and the time counts
 /// from then.
-pub(crate) async fn delivery(connections: &[impl Client]) -> f64 {
+pub(crate) async fn delivery(connections: &[impl Watcher]) -> f64 {
     let (each, puts) = (WATCHERS / connections.len(), turn().div_duration_f64(PUT_INTERVAL) as u32);
     let mut streams = Vec::new();
     for connection in connections {

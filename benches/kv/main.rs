@@ -1,4 +1,5 @@
-//! The key-value store on redb, as three processes on loopback with synced logs, beside etcd and hiqlite.
+//! The key-value store on redb, as three processes on loopback with synced logs, beside etcd and hiqlite. The leaderless
+//! store is measured here too, beside the first two.
 //!
 //! | Filter | Measures |
 //! |---|---|
@@ -6,6 +7,8 @@
 //! | `kv/node/lifecycle` | the same node: the time to start a cluster, and the gap in writes when the leader is killed |
 //! | `kv/node/embedded` | the same node, with the calls made on the leader's own `Member` |
 //! | `kv/node/batching` | the same node: plain calls beside batched ones |
+//! | `quorum/put` | a `Cluster`'s leaderless store at `QUORUM` and `ONE`: the rate, the p99 and the longest put, also with one node killed and with one paused |
+//! | `quorum/get` | the same figures for gets, with all nodes up |
 //! | `kv/put`, `kv/get` | writes and linearizable reads of random 256-byte values, by 64 remote clients on one connection, with and without batching |
 //! | `kv/put_in_memory` | the same writes in batches, with our store in memory |
 //! | `kv/connections` | the same writes and reads, with a connection for each client |
@@ -18,6 +21,9 @@
 //! `benches/hiqlite`; without it, those rows are skipped. `MILLIS_PER_TURN` defaults to 10,000, and
 //! to 15,000 for `kv/node`. Our members and
 //! both stores' clients use mimalloc, or with `--no-default-features` the system's allocator.
+//!
+//! `quorum` takes `TURNS` (5, at least 1), `MILLIS_PER_TURN` (2,000) and `ETCD_ATTEMPT_MILLIS`, which also limits an attempt of a leaderless
+//! put. It needs `sh`.
 //!
 //! `kv/failover` takes `CLIENTS` (500), `WATCHES_PER_CLIENT` (100), `PUTS_PER_SECOND` (500), `TURNS` (5, at least 1) and
 //! `ETCD_ATTEMPT_MILLIS` (250), after which a put to etcd is retried. A turn takes about 25 s for each store, plus setup.
@@ -32,6 +38,7 @@ mod integrity;
 mod load;
 mod node;
 mod ours;
+mod quorum;
 mod scale;
 
 use futures::future::join_all;
@@ -55,6 +62,7 @@ fn main() {
         None => {
             let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");
             node::run(&runtime);
+            quorum::run(&runtime);
             compare(&runtime);
             compare_in_memory(&runtime);
             compare_connections(&runtime);

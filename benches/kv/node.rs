@@ -9,8 +9,7 @@ use quorate_kv::Kv;
 use tokio::runtime::Runtime;
 use tokio::time::{Instant, sleep};
 
-use self::processes::Nodes;
-pub(crate) use self::processes::{ROLE, serve};
+pub(crate) use self::processes::{Nodes, ROLE, Service, serve};
 use crate::Etcd;
 use crate::failover::etcd::Members;
 use crate::failover::{self, Cluster, healthy_leader};

@@ -11,7 +11,7 @@ use quorate_kv::{Config, Handle, Kv, Log, Member, ServerConfig, Store};
 use quorate_net::Endpoint;
 use tempfile::TempDir;
 
-use crate::load::Client;
+use crate::load::{Client, Watcher};
 
 pub(crate) struct KvProcesses {
     seed: String,
@@ -122,7 +122,9 @@ impl Client for Kv {
     async fn get(&mut self, key: &[u8]) -> usize {
         Kv::get(self, key).await.expect("the read succeeds").map_or(0, |entry| entry.value.len())
     }
+}
 
+impl Watcher for Kv {
     async fn watch(&mut self, key: &[u8], count: usize) -> Vec<BoxStream<'static, Vec<u8>>> {
         let mut streams = Vec::new();
         for _ in 0..count {

@@ -58,7 +58,7 @@ impl Cluster for Members {
                 Channel::from_shared(format!("http://{}", self.addresses[at])).expect("a valid URI");
             Connection(Grpc::new(endpoint.connect_lazy()).max_decoding_message_size(usize::MAX))
         });
-        let attempt_timeout = Duration::from_millis(setting("ETCD_ATTEMPT_MILLIS", 250));
+        let attempt_timeout = attempt_timeout();
         Failover { connections, current: Arc::new(number.into()), step: 1 + number / 3 % 2, attempt_timeout }
     }
 
@@ -82,6 +82,11 @@ impl Cluster for Members {
     fn pids(&self) -> [u32; 3] {
         std::array::from_fn(|at| self.processes[at].id())
     }
+}
+
+/// How long a put waits before it is repeated on another member.
+pub(crate) fn attempt_timeout() -> Duration {
+    Duration::from_millis(setting("ETCD_ATTEMPT_MILLIS", 250))
 }
 
 /// Uses one member until a call fails, and then the next. It connects to each on first use.

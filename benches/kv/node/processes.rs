@@ -3,6 +3,8 @@
 use std::path::Path;
 
 use quorate::cluster::{self, Config};
+use quorate::replication::quorum::keyspace::LastWriter;
+use quorate::replication::quorum::{Keyspace, KeyspaceId};
 use quorate_benches::process::{self, Process};
 use quorate_benches::this_program;
 use quorate_kv::{Kv, Member};
@@ -10,7 +12,15 @@ use tempfile::TempDir;
 
 use crate::failover::{Cluster, DOWNTIME};
 
-pub(super) struct Nodes {
+/// The store that the nodes run.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Service {
+    Kv,
+    Leaderless,
+}
+
+pub(crate) struct Nodes {
+    service: Service,
     addresses: [String; 3],
     /// `None` for a node that runs in this process.
     processes: [Option<Process>; 3],
@@ -18,21 +28,38 @@ pub(super) struct Nodes {
 }
 
 impl Nodes {
-    fn unstarted() -> Self {
+    fn unstarted(service: Service) -> Self {
         let addresses = process::free_addresses::<3>().map(|address| address.to_string());
         Self {
+            service,
             addresses,
             processes: [None, None, None],
             directory: TempDir::new().expect("a temporary directory"),
         }
     }
 
+    pub(crate) fn start_service(service: Service) -> Self {
+        let mut nodes = Self::unstarted(service);
+        (0..3).for_each(|node| nodes.spawn(node));
+        nodes
+    }
+
+    /// A remote handle to the keyspace of [`Service::Leaderless`].
+    pub(crate) fn last_writer(&self) -> LastWriter {
+        self.client().quorum().expect("a valid seed").last_writer(KEYSPACE)
+    }
+
+    fn client(&self) -> cluster::Client {
+        cluster::Client::new(NAME, self.addresses.join(","), SECRET).expect("valid settings")
+    }
+
     /// Runs node 0 in this process, on the current runtime, and makes it the leader.
     pub(super) async fn embedded() -> (Self, cluster::Cluster, Member) {
-        let mut nodes = Self::unstarted();
+        let mut nodes = Self::unstarted(Service::Kv);
         nodes.spawn(1);
         nodes.spawn(2);
-        let (cluster, member) = start(0, &nodes.addresses.join(","), nodes.directory.path()).await;
+        let cluster = start(0, &nodes.addresses.join(","), nodes.directory.path()).await;
+        let member = cluster.kv("kv").await.expect("the store starts");
         crate::failover::healthy_leader(&nodes).await;
         member.node().transfer_leadership(member.node().id()).await.expect("the node takes over");
         (nodes, cluster, member)
@@ -44,7 +71,8 @@ impl Nodes {
     }
 
     fn spawn(&mut self, node: usize) {
-        let mut command = this_program(&format!("{ROLE} {node} {}", self.addresses.join(",")));
+        let mut command =
+            this_program(&format!("{ROLE} {:?} {node} {}", self.service, self.addresses.join(",")));
         self.processes[node] = Some(Process::start(command.current_dir(&self.directory)));
     }
 }
@@ -53,14 +81,11 @@ impl Cluster for Nodes {
     type Client = Kv;
 
     fn start() -> Self {
-        let mut nodes = Self::unstarted();
-        (0..3).for_each(|node| nodes.spawn(node));
-        nodes
+        Self::start_service(Service::Kv)
     }
 
     fn connect(&self, _: usize) -> Kv {
-        let client = cluster::Client::new(NAME, self.addresses.join(","), SECRET).expect("valid settings");
-        client.kv("kv").expect("a valid name")
+        self.client().kv("kv").expect("a valid name")
     }
 
     async fn leader(&self) -> Option<usize> {
@@ -83,21 +108,27 @@ impl Cluster for Nodes {
     }
 }
 
-/// Runs a child process. Its role is [`ROLE`], its number and the seed.
+/// Runs a child process. Its role is [`ROLE`], its service, its number and the seed.
 pub(crate) fn serve(role: &str) {
-    let [_, node, seed] = Vec::from_iter(role.split(' '))[..] else { panic!("the role has three parts") };
+    let [_, service, node, seed] = Vec::from_iter(role.split(' '))[..] else {
+        panic!("the role has four parts")
+    };
     quorate_benches::runtime().block_on(async {
-        let (cluster, _member) = start(node.parse().expect("a number"), seed, Path::new(".")).await;
+        let cluster = start(node.parse().expect("a number"), seed, Path::new(".")).await;
+        // The cluster keeps its services running.
+        if service == format!("{:?}", Service::Kv) {
+            cluster.kv("kv").await.expect("the store starts");
+        } else {
+            cluster.quorum("quorum", [(KEYSPACE, Keyspace::LAST_WRITER)]).await.expect("the store starts");
+        }
         cluster.run().await.expect("the node runs");
     });
 }
 
-async fn start(node: usize, seed: &str, directory: &Path) -> (cluster::Cluster, Member) {
+async fn start(node: usize, seed: &str, directory: &Path) -> cluster::Cluster {
     let mut config = Config::new(NAME, directory.join(node.to_string()), seed, SECRET);
     config.listen = seed.split(',').nth(node).expect("there are three nodes").to_owned();
-    let cluster = cluster::Cluster::start(config).await.expect("the node starts");
-    let member = cluster.kv("kv").await.expect("the store starts");
-    (cluster, member)
+    cluster::Cluster::start(config).await.expect("the node starts")
 }
 
 fn file_bytes(directory: &Path, suffix: &str) -> u64 {
@@ -115,6 +146,7 @@ fn file_bytes(directory: &Path, suffix: &str) -> u64 {
 }
 
 pub(crate) const ROLE: &str = "node";
+const KEYSPACE: KeyspaceId = KeyspaceId::new(1);
 const NAME: &str = "benchmark";
 /// The nodes listen only on loopback.
 const SECRET: &str = "000102030405060708090a0b0c0d0e0f";
