@@ -5,7 +5,7 @@ mod backups;
 mod config;
 mod embedding;
 mod fixture;
-
+mod leaderless_client;
 mod networks;
 mod procedures;
 mod routes;
