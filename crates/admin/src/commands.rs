@@ -57,7 +57,8 @@ fn members(members: &Members) -> Report {
         let notes = Vec::from_iter(notes.into_iter().filter_map(|(applies, note)| applies.then_some(note)))
             .join(", ");
         let role = role(member, members.leader == Some(member.id));
-        let (address, application) = (or_dash(Some(&member.address)), or_dash(member.application_version));
+        let address = or_dash(Some(&member.address));
+        let application = or_dash(member.application_version);
         [member.id.to_string(), address, role, or_dash(member.lag), application, notes]
     };
     let rows = table(["ID", "ADDRESS", "ROLE", "LAG", "APPLICATION", "NOTES"], members.nodes.iter().map(row));
@@ -85,8 +86,8 @@ fn health(members: &[MemberHealth]) -> Report {
                    is_disputed,
                    ..
                }: &MemberHealth| {
-        let (address, mut health) =
-            (or_dash(Some(&member.address)), problem.as_deref().unwrap_or("ok").to_owned());
+        let address = or_dash(Some(&member.address));
+        let mut health = problem.as_deref().unwrap_or("ok").to_owned();
         if *is_disputed {
             health += "; disputed";
         }
@@ -135,7 +136,8 @@ async fn safe_to_stop(
     wait: Duration,
     reserve: Duration,
 ) -> Result<Report, Failure> {
-    let (start, progress) = (Instant::now(), RefCell::new(format!("asking node {node}")));
+    let start = Instant::now();
+    let progress = RefCell::new(format!("asking node {node}"));
     let may_pass =
         |error: &ClientError| error.is_transient() || matches!(error, ClientError::UnsafeToStop(_));
     let ask = async {

@@ -135,8 +135,8 @@ async fn call(kv: &Kv, command: &Command, input: &[u8], as_json: bool) -> Result
     match command {
         Command::Get { key } => get(kv, key.as_encoded_bytes(), as_json).await,
         Command::Put { key, value, ttl } => {
-            let (key, value) =
-                (key.as_encoded_bytes(), value.as_ref().map_or(input, |it| it.as_encoded_bytes()));
+            let key = key.as_encoded_bytes();
+            let value = value.as_ref().map_or(input, |it| it.as_encoded_bytes());
             let revision = match ttl {
                 Some(ttl) => put_with_ttl(kv, key, value, *ttl).await?,
                 None => kv.put(key, value).await?,

@@ -83,7 +83,8 @@ pub(crate) async fn with_progress<T>(work: impl Future<Output = T>, describe: im
 
 /// Reuses one line of a terminal, or else prints a new line.
 pub(crate) fn show_progress(text: &str, start: Instant) {
-    let (line, mut out) = (format!("{} ({} s)", printable(text), start.elapsed().as_secs()), io::stderr());
+    let line = format!("{} ({} s)", printable(text), start.elapsed().as_secs());
+    let mut out = io::stderr();
     let _ = if out.is_terminal() { write!(out, "{CLEAR}{line}") } else { writeln!(out, "{line}") };
 }
 

@@ -176,7 +176,8 @@ fn status(status: &Status) -> Report {
         } else {
             ""
         };
-        let (id, start) = (range.partition.id().to_string(), format!("\"{}\"", start(range)));
+        let id = range.partition.id().to_string();
+        let start = format!("\"{}\"", start(range));
         [id, start, nodes_of(range).join(","), or_dash(range.leader), or_dash(range.bytes), note.to_owned()]
     };
     let node_object = |node: &NodeStatus| json!({ "id": node.id.to_string(), "address": node.address, "zone": node.zone, "state": state(node), "replicas": node.replicas });

@@ -79,18 +79,21 @@ impl Affinity {
     /// draws it from a hash, as in weighted rendezvous hashing, and so needs no points.
     #[inline(never)]
     fn choose_with_heavy<M>(&self, key: KeyHash, accept: &impl Fn(NodeId) -> Option<M>) -> Option<M> {
-        let (mut nearest, mut distance) = (None, f64::INFINITY);
+        let mut nearest = None;
+        let mut distance = f64::INFINITY;
         for (id, points) in &self.heavy {
             let uniform = (mix(!key.get() ^ id.get()) >> 11) as f64 / (1u64 << 53) as f64;
             // The draw is at least `uniform`, which saves most logarithms.
             if uniform < distance * points {
                 let drawn = -(-uniform).ln_1p() / points;
                 if let Some(member) = accept(*id).filter(|_| drawn < distance) {
-                    (nearest, distance) = (Some(member), drawn);
+                    nearest = Some(member);
+                    distance = drawn;
                 }
             }
         }
-        let (heavy, reach) = (nearest?, (distance * u64::MAX as f64) as u64);
+        let heavy = nearest?;
+        let reach = (distance * u64::MAX as f64) as u64;
         let (before, after) = self.points.split_at(self.points.partition_point(|(point, _)| *point < key));
         let mut nearer =
             after.iter().chain(before).take_while(|(point, _)| point.get().wrapping_sub(key.get()) < reach);

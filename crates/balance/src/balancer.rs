@@ -129,7 +129,8 @@ impl<T: Send + Sync + 'static> Balancer<T> {
     ) where
         S: Stream<Item: IntoIterator<Item: Into<Backend<A>>>> + Send + 'static,
     {
-        let (generation, weak) = (self.shared.reset_follower(), Arc::downgrade(&self.shared));
+        let generation = self.shared.reset_follower();
+        let weak = Arc::downgrade(&self.shared);
         let follow = tasks::follow(weak.clone(), snapshots, connect);
         let report = async move {
             let reason = stopped.await;

@@ -142,7 +142,8 @@ impl Client {
     /// As for [`send`](Self::send).
     #[cfg(feature = "reqwest")]
     pub fn execute(&self, request: reqwest::Request) -> BoxFuture<Result<reqwest::Response, ClientError>> {
-        let (url, limit) = (request.url().clone(), request.timeout().copied());
+        let url = request.url().clone();
+        let limit = request.timeout().copied();
         let call = internal::from_reqwest(request, self.0.dialer.config.replay_limit)
             .map(|(head, body)| self.0.clone().send(head, body, limit));
         Box::pin(async move { Ok(internal::to_reqwest(call?.await?.map(reqwest::Body::wrap), url)) })

@@ -80,7 +80,8 @@ impl Ewma {
     /// Returns the decayed estimate, the factor applied, and the tick that it is valid for.
     #[inline]
     fn decayed(&self, state: u64, now: Time) -> (f32, f32, u32) {
-        let (then, estimate) = ((state >> 32) as u32, f32::from_bits(state as u32));
+        let then = (state >> 32) as u32;
+        let estimate = f32::from_bits(state as u32);
         let tick = (now.as_nanos() >> TICK_BITS) as u32;
         // Another thread may have stored a slightly later reading.
         if state != 0 && then.wrapping_sub(tick) < SKEW_TICKS {

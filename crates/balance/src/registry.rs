@@ -86,7 +86,9 @@ impl<T> Registry<T> {
                 is_initial,
                 reported: None,
             });
-            (entry.weight, entry.zone, entry.priority) = (weight, zone, priority);
+            entry.weight = weight;
+            entry.zone = zone;
+            entry.priority = priority;
             self.health.insert(now, id);
             self.health.set_draining(now, id, entry.is_draining());
         }
@@ -258,15 +260,16 @@ impl<T> Registry<T> {
             _ => entry.weight,
         };
         // For each priority: the local zone's healthy and total weight, and whether a backend is healthy.
-        let (mut local, mut working) = (BTreeMap::<u16, (u64, u64)>::new(), BTreeSet::new());
+        let mut local = BTreeMap::<u16, (u64, u64)>::new();
+        let mut working = BTreeSet::new();
         let is_healthy = |entry: &Entry<T>| is_usable(entry) && !is_throttled(entry) && !entry.is_drained;
         for entry in self.entries.values().filter(|it| is_healthy(it) && it.health == BackendState::Healthy) {
             working.extend((entry.weight > 0).then_some(entry.priority));
         }
         // New backends that await a check are no loss of capacity.
         for entry in self.entries.values().filter(|it| is_local(it) && it.health != BackendState::Unchecked) {
-            let ((healthy, total), weight) =
-                (local.entry(entry.priority).or_default(), u64::from(weight(entry)));
+            let (healthy, total) = local.entry(entry.priority).or_default();
+            let weight = u64::from(weight(entry));
             *total += weight;
             *healthy += if is_healthy(entry) { weight } else { 0 };
         }

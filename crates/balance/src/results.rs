@@ -50,7 +50,8 @@ struct Silence {
 impl Results {
     /// Records that the backend answered, and that `successes` requests completed.
     pub(crate) fn answered(&mut self, now: Time, successes: u32) {
-        (self.answered_at, self.silence) = (now, None);
+        self.answered_at = now;
+        self.silence = None;
         if successes > 0 {
             self.failures_in_a_row = 0;
             self.failure_rate *= KEPT.powf(successes as f32);
@@ -86,7 +87,8 @@ impl Results {
         });
         let shedding =
             self.shedding.get_or_insert(Shedding { since: now, shed: 0, total: 1, latest: (now, 1) });
-        (shedding.shed, shedding.latest) = (shedding.shed.saturating_add(1), (now, shedding.total));
+        shedding.shed = shedding.shed.saturating_add(1);
+        shedding.latest = (now, shedding.total);
         now.since(shedding.since) >= BURST_MAX
     }
 
@@ -96,7 +98,8 @@ impl Results {
         let silence =
             self.silence.get_or_insert(Silence { since, until: since, waited: Duration::ZERO, requests: 0 });
         silence.waited += now.since(sent.max(silence.until));
-        (silence.until, silence.requests) = (now, silence.requests.saturating_add(1));
+        silence.until = now;
+        silence.requests = silence.requests.saturating_add(1);
         (silence.waited >= silence_max).then_some(silence.since)
     }
 
@@ -107,7 +110,8 @@ impl Results {
     /// Gives a backend that is back in service a new start. It stays error-prone until requests succeed.
     pub(crate) fn recovered(&mut self) {
         self.failures_in_a_row = 0;
-        (self.silence, self.shedding) = (None, None);
+        self.silence = None;
+        self.shedding = None;
     }
 
     pub(crate) fn is_error_prone(&self) -> bool {

@@ -172,8 +172,8 @@ impl<T> Retries<'_, T> {
         headers: &HeaderMap,
     ) -> Verdict {
         let verdict = (self.retrier.classify)(status, headers);
-        let (is_failure, is_throttled) =
-            (matches!(verdict, Verdict::Failure(_)), internal::is_throttled(status, headers));
+        let is_failure = matches!(verdict, Verdict::Failure(_));
+        let is_throttled = internal::is_throttled(status, headers);
         if is_failure && !is_throttled && self.retrier.is_proxy {
             pick.failure();
         }
@@ -301,7 +301,8 @@ impl<T> Retries<'_, T> {
 
     /// Picks an untried backend, preferring one that works.
     fn pick_another(&self) -> Option<Pick<T>> {
-        let (balancer, mut tried) = (&self.retrier.balancer, self.tried.clone());
+        let balancer = &self.retrier.balancer;
+        let mut tried = self.tried.clone();
         let mut failing = None;
         for pick in std::iter::from_fn(|| balancer.pick_untried(&mut tried).ok()).take(SKIPS_MAX) {
             if !pick.has_just_failed() {

@@ -142,7 +142,8 @@ impl<T> Tier<T> {
     ) -> Option<Self> {
         let weights: Vec<u64> =
             candidates.iter().map(|it| u64::from(it.weight) * u64::from(it.step)).collect();
-        let (weight_max, step_max) = (*weights.iter().max()?, candidates.iter().map(|it| it.step).max()?);
+        let weight_max = *weights.iter().max()?;
+        let step_max = candidates.iter().map(|it| it.step).max()?;
         let members = candidates.iter().zip(&weights).map(|(candidate, weight)| Member {
             id: candidate.slot.id,
             slot: candidate.slot.clone(),

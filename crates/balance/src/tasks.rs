@@ -32,7 +32,8 @@ impl Executor {
             return Ok(Self { handle, _stop: None });
         }
         let runtime = Builder::new_current_thread().enable_all().build().map_err(Error::Thread)?;
-        let (handle, (stop, stopped)) = (runtime.handle().clone(), oneshot::channel());
+        let handle = runtime.handle().clone();
+        let (stop, stopped) = oneshot::channel();
         let thread = std::thread::Builder::new().name("quorate-balance".into());
         thread.spawn(move || runtime.block_on(stopped)).map_err(Error::Thread)?;
         Ok(Self { handle, _stop: Some(stop) })

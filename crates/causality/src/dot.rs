@@ -57,7 +57,8 @@ impl Dot {
     /// [`Error::Malformed`] if the input is not 24 bytes, or the counter is zero or above 2⁶² - 1.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Error> {
         let mut reader = Reader::new("a dot", bytes);
-        let (actor, counter) = (reader.store()?, reader.u64()?);
+        let actor = reader.store()?;
+        let counter = reader.u64()?;
         let dot = Self::new(actor, counter).ok_or(reader.malformed("counter out of range"))?;
         reader.finish()?;
         Ok(dot)

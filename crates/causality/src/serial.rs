@@ -153,7 +153,8 @@ struct SetIn<T> {
 #[cfg_attr(docsrs, doc(cfg(feature = "serde")))]
 impl<T: Serialize> Serialize for DottedSet<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let (held, values) = (self.held().collect(), self.values().collect());
+        let held = self.held().collect();
+        let values = self.values().collect();
         SetOut { clock: self.context(), held, values }.serialize(serializer)
     }
 }

@@ -17,7 +17,8 @@ impl Backtrack {
     /// How many steps to undo after a dead end at depth `at`.
     pub(super) fn steps(&mut self, at: usize, rng: &mut Rng) -> usize {
         if at > self.furthest {
-            (self.furthest, self.distance) = (at, DISTANCE_MIN);
+            self.furthest = at;
+            self.distance = DISTANCE_MIN;
         } else {
             self.distance = (self.distance + self.distance / 4).min(self.distance_max);
         }

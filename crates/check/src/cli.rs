@@ -62,7 +62,8 @@ fn warn(message: &str) {
 fn run_within(options: &Options, limit: Duration) -> Result<Outcome, CheckError> {
     let latest = Arc::new(Mutex::new(Outcome::new(Finding::Unknown, options.property(), None)));
     let (done, result) = mpsc::channel();
-    let (options, shared) = (options.clone(), Arc::clone(&latest));
+    let options = options.clone();
+    let shared = Arc::clone(&latest);
     let progress = move |outcome| *shared.lock().unwrap_or_else(PoisonError::into_inner) = outcome;
     let worker = thread::Builder::new().spawn(move || done.send(run(&options, &progress)).is_ok());
     worker.map_err(|error| format!("cannot start a thread for --time-limit: {error}"))?;
@@ -119,7 +120,8 @@ fn run(options: &Options, progress: Progress<'_>) -> Result<Outcome, CheckError>
             }
         },
         Target::Model(name) => {
-            let (recorded, counts) = (recording.history(name)?, recording.counts());
+            let recorded = recording.history(name)?;
+            let counts = recording.counts();
             drop(recording);
             let check = operations::Check::new(options, &recorded, counts, progress);
             return match name {

@@ -43,7 +43,8 @@ pub fn converged<R: Clone>(
         for key in held.keys().chain(other.keys()) {
             let at = |state: &BTreeMap<Value, Value>| state.get(key).cloned().unwrap_or_default();
             if at(&held) != at(&other) {
-                let (first, second) = ((first, at(&held)), (second, at(&other)));
+                let first = (first, at(&held));
+                let second = (second, at(&other));
                 return Err(Divergence { key: key.clone(), first, second });
             }
         }

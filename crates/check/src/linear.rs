@@ -151,7 +151,8 @@ fn decide<M: Model>(
 
 /// Tries the decision procedures on the object of a paused search. Returns an order or a violation.
 fn without_search<M: Model>(search: &Search<'_, M>, key: &Value) -> Option<Result<Vec<usize>, Verdict>> {
-    let (model, operations) = (search.model, search.history);
+    let model = search.model;
+    let operations = search.history;
     let items: Vec<Item> = search.ids().into_iter().map(Item::whole).collect();
     let blame = |core| Err(zones::violation(model, operations, key.clone(), core));
     let core = match blocks::decide(model, operations, &items, blocks::GUESSES_MAX) {
@@ -255,7 +256,8 @@ fn locate<M: Model>(
         ids.iter().filter_map(|id| Some((operations[*id].returned()?, *id))).collect();
     returns.sort_unstable();
     let limit = used.configurations.saturating_mul(ROUND_GROWTH).saturating_add(FIRST_ROUND);
-    let (mut low, mut high) = (0, returns.len().saturating_sub(1));
+    let mut low = 0;
+    let mut high = returns.len().saturating_sub(1);
     while low <= high {
         let middle = usize::midpoint(low, high);
         let Some(&(end, blocked)) = returns.get(middle) else { break };
@@ -299,7 +301,8 @@ fn keys<I, O>(operations: &[Operation<I, O>]) -> Vec<(Value, Vec<usize>)> {
     match operations.first() {
         Some(first) if single => vec![(first.key.clone(), (0..operations.len()).filter(alive).collect())],
         _ => {
-            let (mut numbers, mut by_key) = (Interner::new(), Vec::new());
+            let mut numbers = Interner::new();
+            let mut by_key = Vec::new();
             for id in (0..operations.len()).filter(alive) {
                 let key = &operations[id].key;
                 let number = numbers.number(key) as usize;

@@ -138,10 +138,13 @@ pub(super) fn delta_debug<T>(
     items: &mut Vec<T>,
     mut attempt: impl FnMut(&[T], Range<usize>) -> Attempt<T>,
 ) -> bool {
-    let (mut length, mut any) = (items.len(), true);
+    let mut length = items.len();
+    let mut any = true;
     while length > 1 || any {
-        (length, any) = (length.min(items.len()).div_ceil(2), false);
-        let (mut start, mut needed_pieces) = (0, 0);
+        length = length.min(items.len()).div_ceil(2);
+        any = false;
+        let mut start = 0;
+        let mut needed_pieces = 0;
         while start < items.len() {
             let piece = start..(start + length).min(items.len());
             start = piece.end;
@@ -149,7 +152,8 @@ pub(super) fn delta_debug<T>(
                 Attempt::Reduced(left) => {
                     // The removal shifted the next piece to the left.
                     start = start.saturating_sub(items.len() - left.len());
-                    (*items, any) = (left, true);
+                    *items = left;
+                    any = true;
                 }
                 Attempt::Needed if needed_pieces >= NEEDED_PIECES_MAX && items.len() > EXACT_MAX => {
                     return false;

@@ -98,7 +98,9 @@ fn draw<I: Display, O: Display>(
     }
     footer(&mut svg, &notes.captions, top);
     if !before.is_empty() {
-        let (y, width, height) = (TOP + 4.0, left - LEFT - 12.0, top - TOP - 8.0);
+        let y = TOP + 4.0;
+        let width = left - LEFT - 12.0;
+        let height = top - TOP - 8.0;
         svg.group("class='done'", |svg| {
             svg.plain("title", &truncate(&before, TITLE_MAX));
             svg.shape(
@@ -212,7 +214,9 @@ fn bar<I: Display, O: Display>(
     let label = bar_label(operation);
     let shown = step.map_or_else(|| label.clone(), |step| format!("{}. {label}", step + 1));
     let room = (((to - from) / CHAR_WIDTH) as usize).max(3);
-    let (y, width, height) = (top + 4.0, to - from, ROW - 8.0);
+    let y = top + 4.0;
+    let width = to - from;
+    let height = ROW - 8.0;
     svg.group(format_args!("class='{class}'"), |svg| {
         svg.plain("title", &truncate(&label, TITLE_MAX));
         svg.shape(
@@ -266,7 +270,8 @@ pub(super) fn cut_middle(text: &str, max_chars: usize) -> String {
         return text.to_owned();
     }
     let kept = max_chars.saturating_sub(1);
-    let (first, last) = (kept / 2, kept - kept / 2);
+    let first = kept / 2;
+    let last = kept - kept / 2;
     text.chars().take(first).chain(['…']).chain(text.chars().skip(count - last)).collect()
 }
 

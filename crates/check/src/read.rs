@@ -106,7 +106,8 @@ use event::Events;
 ///
 /// Fails as [`parse`] does, or at the first invalid text.
 pub fn parse_strict(bytes: &[u8], format: Option<Format>) -> Result<Recording<'_>, ReadError> {
-    let (recording, text) = (parse(bytes, format)?, encoding::decode_strictly(bytes)?);
+    let recording = parse(bytes, format)?;
+    let text = encoding::decode_strictly(bytes)?;
     syntax::check(&text, recording.format()).map_err(|error| error.locate(&text))?;
     Ok(recording)
 }

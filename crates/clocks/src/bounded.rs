@@ -61,7 +61,8 @@ impl Interval {
     /// [`Error::Malformed`] if the input is not 16 bytes or the bounds are reversed.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Error> {
         let mut reader = Reader::new("an interval", bytes);
-        let (earliest, latest) = (Time::from_nanos(reader.u64()?), Time::from_nanos(reader.u64()?));
+        let earliest = Time::from_nanos(reader.u64()?);
+        let latest = Time::from_nanos(reader.u64()?);
         let interval = Self::new(earliest, latest).ok_or(reader.malformed("it ends before it starts"))?;
         reader.finish()?;
         Ok(interval)
@@ -247,7 +248,8 @@ impl<S: TimeSource> BoundedClock<S> {
         // Load before reading the source, so that a valid lower bound cannot exceed the new upper bound.
         let told = self.earliest.0.load(Ordering::Acquire);
         let (time, error) = self.read();
-        let (start, latest) = (time.as_nanos().saturating_sub(error), time + Duration::from_nanos(error));
+        let start = time.as_nanos().saturating_sub(error);
+        let latest = time + Duration::from_nanos(error);
         if told > latest.as_nanos() {
             // The source exceeded its stated error. The first thread to notice discards the lower bound.
             _ = self.earliest.0.compare_exchange(told, start, Ordering::AcqRel, Ordering::Relaxed);
@@ -304,7 +306,8 @@ impl<S: TimeSource> BoundedClock<S> {
     /// The maximum drift between time zero and `time`, in nanoseconds, rounded down. Divides by `1 - drift`, which is
     /// what a slow source counts per true second.
     fn drift_at(&self, time: Time) -> u64 {
-        let (nanos, slowest) = (time.as_nanos(), MILLION - self.drift_ppm);
+        let nanos = time.as_nanos();
+        let slowest = MILLION - self.drift_ppm;
         nanos / slowest * self.drift_ppm + nanos % slowest * self.drift_ppm / slowest
     }
 }

@@ -169,7 +169,9 @@ impl LamportClock {
     /// [`Error::Malformed`] if the input is not 24 bytes.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Error> {
         let mut reader = Reader::new("a Lamport clock", bytes);
-        let (time, node, step_max) = (reader.u64()?, NodeId::new(reader.u64()?), reader.u64()?);
+        let time = reader.u64()?;
+        let node = NodeId::new(reader.u64()?);
+        let step_max = reader.u64()?;
         reader.finish()?;
         Ok(Self { node, time, step_max })
     }

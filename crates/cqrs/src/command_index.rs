@@ -36,7 +36,8 @@ impl CommandIndex<'_> {
         if version.saturating_sub(indexed) <= LAG_MAX as u64 {
             return Ok(false);
         }
-        let (mut found, mut saving) = (false, true);
+        let mut found = false;
+        let mut saving = true;
         while indexed < version {
             let commits = self.store.read_stream(self.stream, position + 1, LAG_MAX).await?;
             let (Some(first), Some(last)) = (commits.first(), commits.last()) else {
@@ -45,7 +46,8 @@ impl CommandIndex<'_> {
                 });
             };
             first.check_follows(indexed)?;
-            (position, indexed) = (last.position(), last.version());
+            position = last.position();
+            indexed = last.version();
             found |= commits.iter().any(is_match);
             if saving && !last.is_provisional() {
                 if let Err(error) = self.save(&commits, last).await {
@@ -108,7 +110,8 @@ pub(crate) fn marker_key(stream: &StreamId) -> String {
 
 /// The lengths make the key unambiguous.
 fn versioned_marker_key(format: u8, stream: &StreamId) -> String {
-    let (aggregate, id) = (stream.aggregate(), stream.id());
+    let aggregate = stream.aggregate();
+    let id = stream.id();
     format!("commands{format}/{}/{aggregate}/{}/{id}", aggregate.len(), id.len())
 }
 

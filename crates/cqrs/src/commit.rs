@@ -299,7 +299,9 @@ impl Commit {
         if version == self.expected_version() {
             return Ok(());
         }
-        let (position, stream, expected) = (self.position, self.stream(), self.expected_version());
+        let position = self.position;
+        let stream = self.stream();
+        let expected = self.expected_version();
         let reason =
             format!("commit {position} continues version {expected} of {stream}, not version {version}");
         Err(Error::Corrupt { reason })

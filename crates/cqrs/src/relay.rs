@@ -84,7 +84,9 @@ impl<T: Payload> Relay<T> {
     pub fn new(store: &EventStore, name: &str, topic: &Topic<T>) -> Result<Self, Error> {
         // The limit keeps message IDs short enough to be command IDs.
         Error::check_length("name", name, 64)?;
-        let (store, name, topic) = (store.clone(), name.to_owned(), topic.clone());
+        let store = store.clone();
+        let name = name.to_owned();
+        let topic = topic.clone();
         Ok(Self { store, name, topic, handlers: Vec::new(), checkpoint: None, confirmed: BTreeSet::new() })
     }
 
@@ -127,7 +129,9 @@ impl<T: Payload> Relay<T> {
             self.handlers.iter().filter(|(aggregate, _)| *aggregate == commit.stream().aggregate());
         let mut messages = Vec::new();
         if commit.is_erased() && !commit.is_erasure() && handlers.clone().next().is_some() {
-            let (relay, stream, position) = (&self.name, commit.stream(), commit.position());
+            let relay = &self.name;
+            let stream = commit.stream();
+            let position = commit.position();
             tracing::warn!(relay, %stream, position, "a commit was erased before the relay read it; its messages are not sent");
         }
         for (number, (_, handler)) in handlers.enumerate() {
@@ -144,7 +148,9 @@ impl<T: Payload> Relay<T> {
 
     /// Puts each unconfirmed message in the first round after the earlier messages of its stream and of its key.
     fn rounds(&self, commits: &[Commit]) -> Result<Vec<Round<T>>, Error> {
-        let (mut rounds, mut streams, mut keys) = (Vec::new(), BTreeMap::new(), BTreeMap::new());
+        let mut rounds = Vec::new();
+        let mut streams = BTreeMap::new();
+        let mut keys = BTreeMap::new();
         for commit in commits {
             for (number, message) in self.messages(commit)?.enumerate() {
                 let place = (commit.position(), commit.checkpoint().commit_id(), number);
@@ -154,7 +160,8 @@ impl<T: Payload> Relay<T> {
                 let stream_round = streams.entry(commit.stream()).or_insert(0);
                 let key_round = keys.entry(message.key.clone()).or_insert(0);
                 let round = usize::max(*stream_round, *key_round);
-                (*stream_round, *key_round) = (round + 1, round + 1);
+                *stream_round = round + 1;
+                *key_round = round + 1;
                 rounds.resize_with(rounds.len().max(round + 1), Vec::new);
                 rounds[round].push((place, message));
             }

@@ -331,7 +331,8 @@ impl<A: Aggregate> Replay<A> {
             *self = Self { command_ids, ..Self::default() };
         }
         events.iter().for_each(|event| self.state.apply(event));
-        (self.version, self.last) = (commit.version(), commit.checkpoint());
+        self.version = commit.version();
+        self.last = commit.checkpoint();
         self.command_ids.extend(commit.command_key().map(str::to_owned));
         if self.command_ids.len() > RECENT_IDS {
             self.command_ids.pop_front();

@@ -127,7 +127,8 @@ impl Dns {
 
     async fn both_families(&self, host: &str) -> [Answer; 2] {
         let query = async |is_ipv6| (is_ipv6, self.resolver.query_addresses(host, is_ipv6).await);
-        let (ipv4, ipv6) = (pin!(query(false)), pin!(query(true)));
+        let ipv4 = pin!(query(false));
+        let ipv6 = pin!(query(true));
         let (first, other) = select(ipv4, ipv6).await.into_inner();
         let limit = if first.1.is_ok() { OTHER_FAMILY_MAX } else { Duration::MAX };
         let second = timeout(limit, other).await.unwrap_or_else(|elapsed| (!first.0, Err(elapsed.into())));

@@ -99,7 +99,8 @@ impl Etcd {
         F: Future<Output = Result<T, etcd_client::Error>>,
     {
         let mut attempts = FuturesUnordered::new();
-        let (mut left, mut redials) = (ATTEMPTS_MAX, REDIALS_MAX);
+        let mut left = ATTEMPTS_MAX;
+        let mut redials = REDIALS_MAX;
         loop {
             if left > 0 {
                 left -= 1;
@@ -128,9 +129,10 @@ impl Provider for Etcd {
     }
 
     async fn put(&self, lease: &Lease) -> Result<(), Error> {
-        let (id, seconds) = (lease.token as i64, lease.ttl.as_secs_f64().ceil() as i64);
-        let (key, value) =
-            (&*self.key(&lease.service, &lease.instance.id), &*record::encode(&lease.instance));
+        let id = lease.token as i64;
+        let seconds = lease.ttl.as_secs_f64().ceil() as i64;
+        let key = &*self.key(&lease.service, &lease.instance.id);
+        let value = &*record::encode(&lease.instance);
         // A lease that exists is left by an earlier put, and may be about to expire.
         self.call(|mut client| async move {
             if !keep_alive(&mut client, id).await? {
@@ -148,7 +150,8 @@ impl Provider for Etcd {
 
     async fn renew(&self, lease: &Lease) -> Result<Renewal, Error> {
         let id = lease.token as i64;
-        let (prefix, key) = (self.key(&lease.service, ""), &*self.key(&lease.service, &lease.instance.id));
+        let prefix = self.key(&lease.service, "");
+        let key = &*self.key(&lease.service, &lease.instance.id);
         let alive = self.call(|mut client| async move { keep_alive(&mut client, id).await }).await?;
         // A lease outlives a key that was deleted or overwritten. `etcdctl put` leaves the key without one.
         let found = self.call(|mut client| async move { client.get(key, None).await }).await?;
@@ -161,7 +164,8 @@ impl Provider for Etcd {
     }
 
     async fn revoke(&self, lease: &Lease) -> Result<(), Error> {
-        let (id, key) = (lease.token as i64, &*self.key(&lease.service, &lease.instance.id));
+        let id = lease.token as i64;
+        let key = &*self.key(&lease.service, &lease.instance.id);
         self.call(|mut client| async move {
             // An edit since the last renewal has detached the key from the lease.
             if keep_alive(&mut client, id).await? {

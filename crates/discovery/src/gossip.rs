@@ -75,7 +75,8 @@ impl Gossip {
     }
 
     fn store(&self, lease: &Lease) -> Result<(), Error> {
-        let (mut local, key) = (self.node.local(), key(lease));
+        let mut local = self.node.local();
+        let key = key(lease);
         let generation = match local.get(&key) {
             Some(own) if own.claim.1.token == lease.token => own.claim.0,
             own => self.node.winner(lease, own).map_or(0, |(generation, _)| generation.saturating_add(1)),
@@ -88,7 +89,8 @@ impl Gossip {
 
     /// Starts a timer that withdraws the lease.
     fn expire_later(&self, lease: &Lease) -> AbortHandle {
-        let (node, lease) = (Arc::downgrade(&self.node), lease.clone());
+        let node = Arc::downgrade(&self.node);
+        let lease = lease.clone();
         let timer = tokio::spawn(async move {
             tokio::time::sleep(lease.ttl).await;
             if let Some(Err(error)) = node.upgrade().map(|node| node.withdraw(&lease)) {
@@ -142,7 +144,8 @@ impl Node {
     }
 
     fn withdraw(&self, lease: &Lease) -> Result<(), Error> {
-        let (mut local, key) = (self.local(), key(lease));
+        let mut local = self.local();
+        let key = key(lease);
         if local.get(&key).is_some_and(|own| own.claim.1.token == lease.token) {
             self.advertise(&local, &key, None)?;
             local.remove(&key);

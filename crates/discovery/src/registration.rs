@@ -120,7 +120,8 @@ async fn keep_alive(
     publisher: &Publisher<RegistrationStatus, SourceEvent>,
     shutdown: ShutdownSignal,
 ) -> Result<(), Error> {
-    let (mut backoff, mut source_stopped) = (backoff(), provider.source_stopped());
+    let mut backoff = backoff();
+    let mut source_stopped = provider.source_stopped();
     let interval = lease.ttl / 3;
     // Instances that start together must not renew together.
     let mut due =
@@ -169,7 +170,8 @@ fn report(
     error: Option<Error>,
     has_reported: &mut bool,
 ) {
-    let (service, id) = (&lease.service, &lease.instance.id);
+    let service = &lease.service;
+    let id = &lease.instance.id;
     let was_failing = std::mem::replace(has_reported, error.is_some());
     publisher.update_status(|status| {
         let had_error = std::mem::replace(&mut status.error, error.clone()).is_some();
@@ -209,7 +211,8 @@ async fn reconcile(provider: &dyn Provider, lease: &Lease) -> Result<(), Error> 
 }
 
 async fn retry<F: Future<Output = Result<(), Error>>>(call: impl Fn() -> F) -> Result<(), Error> {
-    let (mut backoff, deadline) = (backoff(), Instant::now() + RETRY_MAX);
+    let mut backoff = backoff();
+    let deadline = Instant::now() + RETRY_MAX;
     loop {
         match bounded(call()).await {
             Err(Error::Unavailable(_)) if Instant::now() < deadline => sleep(backoff.next_pause()).await,

@@ -105,7 +105,8 @@ impl Watch {
             }
         });
         // To the stream's reader, a stopped source is an outage: the last good list still serves.
-        let (work, mut shutdown) = (Arc::clone(&task), is_shut_down.subscribe());
+        let work = Arc::clone(&task);
+        let mut shutdown = is_shut_down.subscribe();
         let end = stream::once(async move {
             if matches!(work.stopped().await, Stop::Failed(_)) {
                 let _ = in_order(shutdown.wait_for(|is_shut_down| *is_shut_down)).await;

@@ -88,7 +88,8 @@ impl<H: Host, S: Storage<H>> EventLoop<H, S> {
     }
 
     async fn turns(&mut self, mut timer: Pin<&mut Sleep>) -> StopReason<H::Error> {
-        let (mut batch, mut batching) = (Batch::new(), Batching::default());
+        let mut batch = Batch::new();
+        let mut batching = Batching::default();
         loop {
             let (deadline, deferred) = match catch_panic(|| self.turn(&mut batch)) {
                 Ok(Ok(next)) => next,
@@ -106,7 +107,8 @@ impl<H: Host, S: Storage<H>> EventLoop<H, S> {
     fn turn(&mut self, batch: &mut Batch<H>) -> Result<Next, StopReason<H::Error>> {
         self.now = self.now.max(Time::ZERO + self.start.elapsed());
         let Self { core, host, worker, jobs, completions, now, .. } = self;
-        let (now, stop) = (*now, batch.stop.take());
+        let now = *now;
+        let stop = batch.stop.take();
         let mut cx = Context { core, now, jobs, stop, dirty: false, deferred: None, frees_buffers: false };
         if self.next_tick.is_some_and(|tick| tick <= cx.now) {
             self.next_tick = self.settings.tick_interval.map(|interval| cx.now + interval);
@@ -131,7 +133,9 @@ impl<H: Host, S: Storage<H>> EventLoop<H, S> {
             cx.deferred = None;
         }
         if cx.frees_buffers {
-            (*batch, *cx.jobs, *completions) = (Batch::new(), Vec::new(), Vec::new());
+            *batch = Batch::new();
+            *cx.jobs = Vec::new();
+            *completions = Vec::new();
             worker.free_buffers();
             self.exit.inbox.free_buffers();
         }

@@ -220,7 +220,8 @@ impl<H: Host> Inbox<H> {
     pub(crate) fn close(&self) {
         let mut queues = self.lock();
         queues.begin_stop(State::Closed);
-        (queues.waker, queues.task) = (None, None);
+        queues.waker = None;
+        queues.task = None;
         let batch = std::mem::replace(&mut queues.batch, Batch::new());
         // The host's code must not run under the lock.
         drop(queues);
@@ -248,7 +249,8 @@ impl<H: Host> Queues<H> {
     /// Also stops following the transport, so that a handle keeps its first stop reason.
     fn begin_stop(&mut self, state: State) {
         let is_closed = *self.is_transport_closed.borrow();
-        (self.state, self.is_transport_closed) = (state, watch::channel(is_closed).1);
+        self.state = state;
+        self.is_transport_closed = watch::channel(is_closed).1;
     }
 }
 

@@ -71,7 +71,8 @@ impl Listed {
         stale_max: Duration,
         meet: impl Fn(String) -> F,
     ) -> Findings<I> {
-        let (mut addresses, mut unresolved) = (Vec::new(), None);
+        let mut addresses = Vec::new();
+        let mut unresolved = None;
         let mut local_names = BTreeMap::new();
         let resolved = join_all(names.iter().map(|name| transport.resolve_seed(name))).await;
         for (name, answer) in names.iter().zip(resolved) {

@@ -129,7 +129,8 @@ pub async fn in_order<F: Future>(future: F) -> F::Output {
     poll_fn(|cx| {
         let waiter = with(|simulation| {
             simulation.waits += 1;
-            let (number, woken) = (simulation.waits, Arc::clone(&simulation.woken));
+            let number = simulation.waits;
+            let woken = Arc::clone(&simulation.woken);
             Some(Arc::new(Waiter {
                 number,
                 task: cx.waker().clone(),

@@ -164,11 +164,14 @@ impl PhiAccrual {
 
     fn restart(&mut self, pace: Duration) {
         self.detector = Phi::new(PhiConfig { first_interval: pace, ..self.config });
-        (self.pace, self.late, self.early) = (pace, Vec::new(), Vec::new());
+        self.pace = pace;
+        self.late = Vec::new();
+        self.early = Vec::new();
     }
 
     fn validated(config: PhiConfig, threshold: f64) -> Self {
-        let (detector, pace) = (Phi::new(config), config.first_interval);
+        let detector = Phi::new(config);
+        let pace = config.first_interval;
         Self { config, threshold, detector, heard: None, late: Vec::new(), pace, early: Vec::new() }
     }
 }

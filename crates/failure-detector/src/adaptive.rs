@@ -122,7 +122,9 @@ impl Adaptive {
             // Hysteresis: keep the current predictor unless another is clearly better.
             let cost = expert.cost(score) * if at == self.chosen { INCUMBENT } else { 1.0 };
             if cost < least {
-                (least, self.chosen, self.score) = (cost, at, score);
+                least = cost;
+                self.chosen = at;
+                self.score = score;
             }
         }
         self.choice_in = (self.intervals / 8).min(CHOICE_BEATS) as u32;
@@ -226,7 +228,8 @@ impl Detector for Adaptive {
 
     fn deadline(&self, level: f64) -> Option<Time> {
         let last = self.last?;
-        let (mut score, mut fixed_score) = (self.score, self.fixed_score);
+        let mut score = self.score;
+        let mut fixed_score = self.fixed_score;
         if level != self.level {
             score = self.score_at(self.chosen, score, level);
             fixed_score = self.score_at(FIXED, fixed_score, level);

@@ -19,7 +19,8 @@ pub(crate) struct Clock {
 
 impl Clock {
     pub(crate) fn start() -> Self {
-        let (start, sleepless) = (Instant::now(), Sleepless::start());
+        let start = Instant::now();
+        let sleepless = Sleepless::start();
         Self { start, sleepless, noticed: AtomicU64::new(0), missed: AtomicU64::new(0) }
     }
 

@@ -106,7 +106,8 @@ impl FailureDetector {
         config
             .validate()
             .inspect_err(|error| tracing::error!("detector not started: {error} (got {config:?})"))?;
-        let (local, interval) = (transport.local().node, config.interval);
+        let local = transport.local().node;
+        let interval = config.interval;
         // The boot ID outlives the detector, so each detector needs its own range of sequence numbers.
         let run = RUNS.fetch_add(1, Ordering::Relaxed);
         let watcher = Watcher::new(local, config, Time::ZERO)?.numbered_in_run(run);

@@ -59,7 +59,10 @@ impl Intervals {
         let count = count.min(self.len);
         let kept: Vec<u64> =
             (1..=count).rev().map(|back| self.ring[(self.next + size - back) % size]).collect();
-        (self.next, self.len, self.sum, self.squares) = (0, 0, 0, 0);
+        self.next = 0;
+        self.len = 0;
+        self.sum = 0;
+        self.squares = 0;
         for interval in kept {
             self.push(interval);
         }

@@ -208,7 +208,8 @@ impl Monitor {
         self.learn(heard, at, heartbeat);
         self.current = Some((boot, seq));
         self.begin_silence(at);
-        (self.lived_on, self.silence) = (Duration::ZERO, Duration::ZERO);
+        self.lived_on = Duration::ZERO;
+        self.silence = Duration::ZERO;
         self.set_deadline(at);
         self.quality.wait(self.deadline.since(self.now));
         heard
@@ -231,7 +232,8 @@ impl Monitor {
         }
         let at = at.min(self.now).max(last);
         self.quality.lived(at.since(last), at.since(self.deadline));
-        let (wait, silence) = (self.wait(), at.since(last));
+        let wait = self.wait();
+        let silence = at.since(last);
         self.lived_on += silence;
         self.silence = self.silence.max(silence);
         self.begin_silence(at);
@@ -317,7 +319,9 @@ impl Monitor {
 
     fn begin_silence(&mut self, at: Time) {
         self.last = Some(at);
-        (self.pauses, self.lent, self.is_deferred) = (0, Duration::ZERO, false);
+        self.pauses = 0;
+        self.lent = Duration::ZERO;
+        self.is_deferred = false;
     }
 
     /// The wait after an application message: the last heartbeat's wait, but at least the mean. A late heartbeat gets a

@@ -291,7 +291,8 @@ impl PhiConfig {
 
     /// Adapts the fields that still have a preset's value, which assumes one heartbeat per second and a 3 s pause.
     pub(crate) fn following(mut self, interval: Duration, pause: Duration) -> Self {
-        let (akka, cassandra) = (Self::akka(), Self::cassandra());
+        let akka = Self::akka();
+        let cassandra = Self::cassandra();
         let twice = interval.saturating_mul(2);
         if self.first_interval == akka.first_interval {
             self.first_interval = interval;

@@ -28,7 +28,8 @@ pub fn phi(z: f64) -> f64 {
     let t = 2.0 * (place - segment as f64) - 1.0;
     // Estrin's order: the products don't wait for each other.
     let [c0, c1, c2, c3, c4, c5, c6, c7, c8, c9] = TABLE[segment];
-    let (t2, t4) = (t * t, t * t * t * t);
+    let t2 = t * t;
+    let t4 = t * t * t * t;
     let low = (c0 + c1 * t) + (c2 + c3 * t) * t2;
     let middle = (c4 + c5 * t) + (c6 + c7 * t) * t2;
     low + (middle + (c8 + c9 * t) * t4) * t4
@@ -118,7 +119,8 @@ fn trusting(z: f64) -> f64 {
     }
     let inverse = 1.0 / z;
     let x = inverse * inverse;
-    let (x2, x4) = (x * x, x * x * x * x);
+    let x2 = x * x;
+    let x4 = x * x * x * x;
     let mills =
         (1.0 - x) + x2 * (3.0 - 15.0 * x) + x4 * ((105.0 - 945.0 * x) + x2 * (10_395.0 - 135_135.0 * x));
     power(-0.5 * z * z) * mills * inverse * (-1.0 / (ROOT_TWO_PI * LN_10))
@@ -128,7 +130,8 @@ fn trusting(z: f64) -> f64 {
 fn power(y: f64) -> f64 {
     let twos = (y * LOG2_E - 0.5) as i64;
     let r = y - twos as f64 * LN_2;
-    let (r2, r4) = (r * r, r * r * r * r);
+    let r2 = r * r;
+    let r4 = r * r * r * r;
     let low = (1.0 + r) + r2 * (0.5 + r * (1.0 / 6.0));
     let high = (1.0 / 24.0 + r * (1.0 / 120.0)) + r2 * (1.0 / 720.0 + r * (1.0 / 5_040.0));
     let rest = 1.0 / 40_320.0 + r * (1.0 / 362_880.0);

@@ -143,7 +143,8 @@ impl Watcher {
             self.timers.push(Timer::none(place));
         }
         self.set_timer(place, monitor.deadline());
-        let (status, traffic) = (Status::Awaited, Traffic::default());
+        let status = Status::Awaited;
+        let traffic = Traffic::default();
         self.peers[place as usize] = Some(Peer { node, monitor, status, sent: 0, traffic });
         self.places.insert(node, place);
         Ok(())
@@ -184,7 +185,9 @@ impl Watcher {
     #[cfg(feature = "tokio")]
     pub(crate) fn forget_all(&mut self) {
         self.places.clear();
-        (self.peers, self.timers, self.free) = (Vec::new(), Vec::new(), Vec::new());
+        self.peers = Vec::new();
+        self.timers = Vec::new();
+        self.free = Vec::new();
         // Both hold indices into `peers`.
         self.spared.clear();
         self.wheel = Wheel::new(self.now, self.config.interval / SLOTS_PER_INTERVAL);
@@ -313,7 +316,8 @@ impl Watcher {
     /// The peer has given a sign of life, for which it is trusted if it wasn't.
     fn trust(&mut self, place: u32, why: Trust) {
         let Some(peer) = self.peers[place as usize].as_mut() else { return };
-        let (node, deadline) = (peer.node, peer.monitor.deadline());
+        let node = peer.node;
+        let deadline = peer.monitor.deadline();
         if peer.status == Status::Suspected && deadline <= self.now {
             // It came long ago and was noticed only now.
             return;

@@ -208,7 +208,8 @@ impl<S: Machine> fmt::Debug for Harness<S> {
 }
 
 fn run_search(search: &Search, seeds: Range<u64>) -> Result<Summary, Error> {
-    let (seeds, command) = (Seeds::from_env(seeds, "")?, replay_command());
+    let seeds = Seeds::from_env(seeds, "")?;
+    let command = replay_command();
     // A thread of its own, because the caller may be inside a Tokio runtime.
     let result = std::thread::scope(|scope| scope.spawn(|| search.run(&seeds, &command)).join());
     result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
@@ -232,7 +233,8 @@ fn conclude(result: Result<Summary, Error>) {
 }
 
 fn check_application<S: Machine>(application: &Application<S>) -> Result<(), InvalidConfig> {
-    let (mut machine, node) = ((application.initial)(), NodeId::new(1));
+    let mut machine = (application.initial)();
+    let node = NodeId::new(1);
     InvalidConfig::require(machine.as_disk().is_none(), "initial", "on disk", "a state machine in memory")?;
     let has_sessions = application.service.is_some() || machine.response_codec().is_some();
     let allowed = "a codec such as ResponseCodec::serde(), which Raft's client needs for its sessions";

@@ -86,7 +86,9 @@ impl Plan {
     /// If a generated value does not encode.
     pub(crate) fn generate(seed: u64, size: Size, releases: &Releases) -> Result<Self, String> {
         let mut rng = Rng::from_seed(seed);
-        let (mut inputs, mut steps, mut at) = (rng.fork(), Vec::new(), Duration::ZERO);
+        let mut inputs = rng.fork();
+        let mut steps = Vec::new();
+        let mut at = Duration::ZERO;
         let upgrade_from = (releases.0.len() > 1).then(|| rng.index(size.calls.div_ceil(2)));
         // Swarm testing: each run has its own subset of the faults, at its own rate.
         let faults = Vec::from_iter(FAULTS.into_iter().filter(|_| rng.chance(500_000)));
@@ -101,11 +103,13 @@ impl Plan {
                 usize::from(upgrade_from.is_some_and(|first| number > first) && rng.chance(750_000));
             let is_query = releases.0[release].has_queries() && inputs.chance(400_000);
             let kind = if is_query { CallKind::Query } else { CallKind::Command };
-            let (input, client) = (releases.0[release].generate(kind, &mut inputs)?, rng.index(CLIENTS));
+            let input = releases.0[release].generate(kind, &mut inputs)?;
+            let client = rng.index(CLIENTS);
             let slot = rng.index(size.nodes);
             steps.push(Step { at, slot, kind: StepKind::Call { client, release, kind, input } });
             if !faults.is_empty() && rng.chance(fault_chance) {
-                let (fault, aims_at_leader) = (faults[rng.index(faults.len())], rng.chance(400_000));
+                let fault = faults[rng.index(faults.len())];
+                let aims_at_leader = rng.chance(400_000);
                 let kind = StepKind::Fault { fault, aims_at_leader, lasting: ms(rng.range(50..2000)) };
                 // The fault strikes within a few round trips of the call, at the node that a service's client calls.
                 let delay = rng.duration(Duration::ZERO..8 * (latency.start + latency.end) / 2);
@@ -115,8 +119,8 @@ impl Plan {
                 steps.extend(upgrade(&mut rng, at, size.nodes));
             }
         }
-        let (snapshot_after_entries, handlers_outlast_callers) =
-            ([3, 10, 1000][rng.index(3)], rng.chance(500_000));
+        let snapshot_after_entries = [3, 10, 1000][rng.index(3)];
+        let handlers_outlast_callers = rng.chance(500_000);
         for _ in 0..[0, 0, 0, 1, 2, 3][rng.index(6)] {
             // Seconds, minutes, hours and days.
             let seconds =
@@ -153,10 +157,12 @@ impl Plan {
     fn remove_chunks(&mut self, adopt: &mut impl FnMut(&mut Self, Self) -> bool) {
         let mut length = self.steps.len();
         while length > 0 {
-            let (before, mut end) = (self.steps.len(), self.steps.len());
+            let before = self.steps.len();
+            let mut end = self.steps.len();
             // From the end, because the steps after the cause are the likeliest to be irrelevant.
             while end > 0 {
-                let (mut candidate, start) = (self.clone(), end.saturating_sub(length));
+                let mut candidate = self.clone();
+                let start = end.saturating_sub(length);
                 candidate.steps.drain(start..end);
                 adopt(self, candidate);
                 end = start;
@@ -170,10 +176,12 @@ impl Plan {
     /// Early steps often matter only because they decide which node leads. So this tries the later steps alone, aimed
     /// at each node in turn.
     fn remove_prelude(&mut self, adopt: &mut impl FnMut(&mut Self, Self) -> bool) -> bool {
-        let (nodes, count) = (self.size.nodes, self.steps.len());
+        let nodes = self.size.nodes;
+        let count = self.steps.len();
         (1..count.saturating_sub(1)).rev().flat_map(|first| (0..nodes).map(move |turn| (first, turn))).any(
             |(first, turn)| {
-                let (mut candidate, origin) = (self.clone(), self.steps[first].at);
+                let mut candidate = self.clone();
+                let origin = self.steps[first].at;
                 candidate.steps.drain(..first);
                 for step in &mut candidate.steps {
                     (step.at, step.slot) = (step.at - origin, (step.slot + turn) % nodes);
@@ -186,8 +194,8 @@ impl Plan {
 
 /// Restarts each node on the new version. Two in five runs first do so for some canaries, and roll those back.
 fn upgrade(rng: &mut Rng, start: Duration, nodes: usize) -> impl Iterator<Item = Step> + use<> {
-    let (pace, canaries) =
-        (ms(rng.range(50..700)), if rng.chance(400_000) { 1 + rng.index(nodes - 1) } else { 0 });
+    let pace = ms(rng.range(50..700));
+    let canaries = if rng.chance(400_000) { 1 + rng.index(nodes - 1) } else { 0 };
     let pace = pace * nodes as u32 / (nodes + 2 * canaries) as u32;
     let phases = [(Fault::Upgrade, canaries), (Fault::Rollback, canaries), (Fault::Upgrade, nodes)];
     let restarts = phases.into_iter().flat_map(|(fault, count)| (0..count).map(move |slot| (fault, slot)));

@@ -140,7 +140,8 @@ impl<S: TestShard> Ranges<S> {
 
     fn execute(&mut self, key: &[u8], command: S::Command) -> S::Response {
         let position = self.position(key);
-        let (bounds, state) = (self.bounds(position), &mut self.ranges[position].1);
+        let bounds = self.bounds(position);
+        let state = &mut self.ranges[position].1;
         let context = bounds.context();
         let expected = self.unsplit.as_mut().map(|unsplit| unsplit.apply(key, recoded(&command), &context));
         let response = state.apply(key, command, &context);

@@ -108,7 +108,8 @@ impl Releases {
 
     /// A setting of either version counts.
     pub(crate) fn tolerance(&self) -> Tolerance {
-        let (old, new) = (self.0[0].tolerance(), self.newest().tolerance());
+        let old = self.0[0].tolerance();
+        let new = self.newest().tolerance();
         Tolerance {
             order: old.order || new.order,
             repeats: old.repeats || new.repeats,
@@ -179,7 +180,8 @@ impl<S: Machine> Release for Application<S> {
     ) -> LocalBoxFuture<'a, Result<Rc<dyn Member>, StartError>> {
         Box::pin(async move {
             let links = Arc::new(TransportGroups::new(Arc::clone(&boot.transport))?.links(config.group));
-            let (machine, draws) = ((self.initial)(), Draws::random()?);
+            let machine = (self.initial)();
+            let draws = Draws::random()?;
             let node =
                 Node::start_intercepted(config, log, machine, links, draws, Some(Box::new(probe))).await?;
             let frontend = match &self.service {

@@ -52,8 +52,8 @@ fn check_batch(
             .response()
             .filter(|alone| !releases.same_output(CallKind::Command, alone, response, is_mixed))
         {
-            let (command, responses) =
-                (entry.describe(), contrast([("alone", &alone.text), ("in the batch", &response.text)]));
+            let command = entry.describe();
+            let responses = contrast([("alone", &alone.text), ("in the batch", &response.text)]);
             return Err(Violation::new(
                 BATCHES,
                 format!("{what} gives {command} another response\n{responses}"),
@@ -101,8 +101,8 @@ pub(crate) fn compare(
     };
     if let (Some(theirs), Some(ours)) = (first.response(), second.response()) {
         if !releases.same_output(CallKind::Command, theirs, ours, is_mixed) {
-            let (hint, responses) =
-                (order_hint(theirs, ours), contrast([(one, &theirs.text), (other, &ours.text)]));
+            let hint = order_hint(theirs, ours);
+            let responses = contrast([(one, &theirs.text), (other, &ours.text)]);
             return Err(Violation::new(
                 AGREEMENT,
                 format!("the responses to {what} differ; {advice}{hint}\n{responses}"),

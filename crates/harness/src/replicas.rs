@@ -54,7 +54,8 @@ impl<S: Machine> Interceptor<S> for Probe {
 
 impl Probe {
     fn check_restored(&self, machine: &dyn State, index: u64) {
-        let (mut journal, node) = (self.journal.lock(), self.node);
+        let mut journal = self.journal.lock();
+        let node = self.node;
         journal.note(NoteKind::Apply, &[node], format!("node {node} restores the snapshot of index {index}"));
         let Some((_, entry)) = journal.log.range(..=index).next_back() else { return };
         let checked = self.as_newest(machine).and_then(|(state, _)| {
@@ -72,8 +73,10 @@ impl Probe {
         context: &ApplyContext,
         work: impl FnOnce(&mut S) -> Result<Action, String>,
     ) {
-        let (node, what) = (self.node, format!("{what} at index {}", context.index()));
-        let (mut journal, before) = (self.journal.lock(), State::copy(&*machine));
+        let node = self.node;
+        let what = format!("{what} at index {}", context.index());
+        let mut journal = self.journal.lock();
+        let before = State::copy(&*machine);
         let applying = format!("node {node} applies {what}");
         let _while = While(|| applying.clone());
         let action = work(machine).map_err(|error| Violation::new(ENCODING, error));
@@ -97,7 +100,8 @@ impl Probe {
         action: Action,
         context: ApplyContext,
     ) -> Result<(), Violation> {
-        let (node, release) = (self.node, self.release);
+        let node = self.node;
+        let release = self.release;
         if journal.log.get(&context.index()).is_none_or(|first| first.release != release) {
             if let Some(name) = self.releases.0[release].violated_invariant(after) {
                 let states = contrast([("before", &format!("{before:?}")), ("after", &format!("{after:?}"))]);
@@ -108,7 +112,8 @@ impl Probe {
             }
             check_snapshot(before, after, what)?;
         }
-        let (at, (state, dropped)) = (journal.now(), self.as_newest(after)?);
+        let at = journal.now();
+        let (state, dropped) = self.as_newest(after)?;
         let entry = Entry { at, node, release, context, action, state };
         if let Some(first) = journal.log.get(&context.index()) {
             let restarted = if first.node == node { " after a restart" } else { "" };

@@ -31,7 +31,8 @@ pub struct Report {
 
 impl Report {
     pub(crate) fn new(seed: u64, recording: Recording, seeds: &Seeds, command: &str) -> Self {
-        let (command, directory) = (format!("QUORATE_SEED={seed} {command}"), seeds.out_directory());
+        let command = format!("QUORATE_SEED={seed} {command}");
+        let directory = seeds.out_directory();
         Self { seed, recording, steps: 0, difference: None, command, directory }
     }
 
@@ -80,7 +81,8 @@ impl Report {
     ///
     /// If the directory or the file cannot be written.
     pub fn save(&self) -> io::Result<PathBuf> {
-        let (page, mut hash) = (self.timeline(), Fingerprint::default());
+        let page = self.timeline();
+        let mut hash = Fingerprint::default();
         // Tests that run at the same time may fail at the same seed.
         hash.write(page.as_bytes());
         let path = self.directory.join(format!("seed-{}-{:016x}.html", self.seed, hash.finish()));
@@ -105,7 +107,8 @@ impl Report {
             events.retain(is_step);
         }
         let omitted = (events.len() + 1).saturating_sub(lines_max);
-        let (before, after) = (self.steps, events.iter().copied().filter(is_step).count());
+        let before = self.steps;
+        let after = events.iter().copied().filter(is_step).count();
         let note =
             if omitted > 0 { format!("; the first {omitted} are in the timeline") } else { String::new() };
         let heading = format!("calls and faults, shrunk from {before} to {after}{note}:");
@@ -125,7 +128,8 @@ impl Report {
             };
             Vec::from_iter(of_kind(kind).filter(|event| !event.is_heartbeat && is_near(event)))
         };
-        let (delivered, lost) = (notable(Kind::Delivered), notable(Kind::Lost));
+        let delivered = notable(Kind::Delivered);
+        let lost = notable(Kind::Lost);
         // The first loss during a call is what set it back.
         let (scope, skipped) =
             blamed.map_or(("", lost.len().saturating_sub(2)), |_| (" during the marked call", 0));
@@ -155,7 +159,9 @@ impl Report {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (finding, messages, replay) = (self.finding(), self.messages(), self.replay());
+        let finding = self.finding();
+        let messages = self.messages();
+        let replay = self.replay();
         let story = self.story(LINES_MAX - finding.len() - messages.len() - replay.len());
         f.write_str(&[finding, story, messages, replay].concat().join("\n"))
     }

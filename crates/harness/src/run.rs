@@ -37,7 +37,9 @@ pub(crate) struct Outcome {
 
 /// Prints no panic, because the result describes it.
 pub(crate) fn run(plan: &Plan, releases: &Releases) -> Outcome {
-    let (journal, trace, ids) = (SharedJournal::default(), Trace::new(1), Ids { nodes: plan.size.nodes });
+    let journal = SharedJournal::default();
+    let trace = Trace::new(1);
+    let ids = Ids { nodes: plan.size.nodes };
     let mut run = Run { seed: plan.seed, swarm: Swarm::from_seed(plan.seed), trace: trace.clone() };
     let hosts = Hosts::new(plan, releases.clone(), journal.clone());
     // The scenario bounds its own waits.
@@ -123,7 +125,8 @@ async fn demand<T>(
 
 /// Notes elections, and ends the run at a violation in the journal.
 fn observe(cluster: &Cluster<Hosts>) {
-    let (journal, mut term) = (cluster.program().journal.clone(), 0);
+    let journal = cluster.program().journal.clone();
+    let mut term = 0;
     cluster.invariant(REPORTED, move |processes| {
         let mut journal = journal.lock();
         for status in processes.iter().filter_map(|(_, process)| Some(process.member()?.status())) {
@@ -159,7 +162,8 @@ async fn call(
     let Some(Process::Client(callers)) = cluster.node(client) else { return None };
     let number = {
         let mut journal = hosts.journal.lock();
-        let (invoked, is_mixed) = (journal.now(), release == 0 || hosts.releases_in_use().contains(&0));
+        let invoked = journal.now();
+        let is_mixed = release == 0 || hosts.releases_in_use().contains(&0);
         journal.calls.push(Call { client, kind, input: input.clone(), is_mixed, invoked, ended: None });
         journal.calls.len() - 1
     };

@@ -81,7 +81,8 @@ impl Search {
     }
 
     fn remember(&self, seed: u64, journal: &SharedJournal) {
-        let (mut untested, mut early) = (lock(&self.untested), lock(&self.early));
+        let mut untested = lock(&self.untested);
+        let mut early = lock(&self.early);
         for call in &journal.lock().calls {
             let kind = if call.kind == CallKind::Command { "command" } else { "query" };
             let name = call.input.text.split(|c: char| !c.is_alphanumeric()).next();

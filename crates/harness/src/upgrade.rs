@@ -37,8 +37,9 @@ pub(crate) fn check_rollback(releases: &Releases, state: &dyn State, when: &str)
 }
 
 pub(crate) fn check_migration(releases: &Releases, entry: &Entry) -> Result<(), Violation> {
-    let (from, to, mut state) =
-        (entry.context.application_version(), entry.state.version(), entry.state.copy());
+    let from = entry.context.application_version();
+    let to = entry.state.version();
+    let mut state = entry.state.copy();
     if from >= to {
         return Ok(());
     }

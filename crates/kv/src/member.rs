@@ -85,7 +85,8 @@ impl Member {
         let may_commit_version = !std::mem::replace(&mut config.manual_version_commit, true);
         #[cfg(feature = "metrics")]
         let store = store.with_metrics(&config);
-        let (next_expiry, options) = (store.next_expiry(), store.1);
+        let next_expiry = store.next_expiry();
+        let options = store.1;
         let node = Node::start(config, log, store, transport).await?;
         let advanced =
             if options.has_monotonic_revisions { maintenance::advance_revision(&node).await } else { Ok(()) };
@@ -106,8 +107,8 @@ impl Member {
         may_commit_version: bool,
     ) -> Result<Self, StartError> {
         let server = Server::start(node, server)?;
-        let (mut tasks, maintenance) =
-            (JoinSet::new(), Arc::new(Maintenance::new(node.clone(), may_commit_version)));
+        let mut tasks = JoinSet::new();
+        let maintenance = Arc::new(Maintenance::new(node.clone(), may_commit_version));
         tasks.spawn(clock::run(node.clone(), next_expiry));
         if let Some(age) = options.history_age {
             let maintenance = Arc::clone(&maintenance);

@@ -107,7 +107,8 @@ impl ShardedKv {
 
     /// Reads the first `limit` entries of a prefix or a range of keys, in order and across ranges.
     pub async fn scan(&self, keys: impl Into<Keys>, limit: usize) -> Result<Vec<Entry>, Error> {
-        let (mut rest, mut found) = (Some(keys.into()), Vec::new());
+        let mut rest = Some(keys.into());
+        let mut found = Vec::new();
         while let Some(keys) = rest.take().filter(|_| found.len() < limit) {
             let query =
                 Query::Range { keys: keys.clone(), revision: None, limit: (limit - found.len()) as u64 };

@@ -269,7 +269,8 @@ impl DiskStateMachine for Machine {
 
     fn apply(&mut self, batch: Vec<StoreCommand>, context: &[ApplyContext]) -> io::Result<Vec<StoreReply>> {
         self.check_damage()?;
-        let (mut replies, before) = (Vec::with_capacity(batch.len()), self.state.usage.revision);
+        let mut replies = Vec::with_capacity(batch.len());
+        let before = self.state.usage.revision;
         let mut changes = Vec::with_capacity(batch.len());
         for (StoreCommand(command), context) in batch.into_iter().zip(context) {
             replies.push(StoreReply(match self.execute(command, context) {
@@ -489,7 +490,8 @@ mod tests {
 
     #[test]
     fn the_layouts_of_rows_and_replies_are_frozen() {
-        let (mut store, put) = (Store::in_memory(), Txn::new().then(Op::put_with_lease("a", "v", 1.into())));
+        let mut store = Store::in_memory();
+        let put = Txn::new().then(Op::put_with_lease("a", "v", 1.into()));
         let commands = [Command::Grant(Duration::from_secs(1)), Command::Txn(put.then(Op::get("a")))];
         let context = [ApplyContext::new(1, SystemTime::UNIX_EPOCH, Duration::from_nanos(5)); 2];
         let replies = store.apply_with(commands.map(StoreCommand).into(), &context);

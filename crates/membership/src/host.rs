@@ -80,7 +80,8 @@ impl SwimHost {
         let packets = Packets::register(transport, builder.inbox()).map_err(Error::Register)?;
         let status = MembershipStatus::new(core.members(), core.seeds().cloned());
         telemetry::status(id, &status);
-        let (members, publisher) = (watch::Sender::new(status.members.clone()), Publisher::new(status));
+        let members = watch::Sender::new(status.members.clone());
+        let publisher = Publisher::new(status);
         let published = Published { members: members.subscribe(), observer: publisher.observer() };
         let host = Self {
             id,
@@ -105,7 +106,8 @@ impl SwimHost {
 
     /// Runs before each send, because dialling a seed may have replaced the address.
     fn set_address(&mut self, core: &Swim, node: NodeId, address: &str) {
-        let (is_first, transport) = (self.addressed.insert(node), self.packets.transport());
+        let is_first = self.addressed.insert(node);
+        let transport = self.packets.transport();
         match transport.set_peer_address(node, address) {
             Err(error @ AddressError::Invalid { .. }) if is_first => {
                 tracing::warn!(%node, %error, "a member advertises an address that the transport cannot use");
@@ -126,7 +128,9 @@ impl SwimHost {
         if let Some(to) = to {
             self.set_address(core, to, &address);
         }
-        let (sync, id, publisher) = (self.sync(to, address.clone(), packet), self.id, self.publisher.clone());
+        let sync = self.sync(to, address.clone(), packet);
+        let id = self.id;
+        let publisher = self.publisher.clone();
         let task = tokio::spawn(async move {
             if let Err(error) = sync.await {
                 telemetry::sync_failed(id);
@@ -144,8 +148,9 @@ impl SwimHost {
         address: Arc<str>,
         packet: Packet,
     ) -> impl Future<Output = Result<NodeId, SeedError>> + use<> {
-        let (transport, inbox, timeout) =
-            (self.packets.transport().clone(), self.inbox.clone(), self.config.sync_timeout);
+        let transport = self.packets.transport().clone();
+        let inbox = self.inbox.clone();
+        let timeout = self.config.sync_timeout;
         self.seed_turn += usize::from(to.is_none()) * SEED_ADDRESSES;
         let turn = self.seed_turn;
         async move {
@@ -207,7 +212,8 @@ impl SwimHost {
             }
         }
         self.publisher.update_status(|status| {
-            (status.members, status.is_passive) = (self.members.borrow().clone(), self.is_passive);
+            status.members = self.members.borrow().clone();
+            status.is_passive = self.is_passive;
             self.pending_events.iter().for_each(|event| status.apply(event));
             telemetry::status(self.id, status);
             true
@@ -283,7 +289,8 @@ impl Host for SwimHost {
 
     /// Forgets the nodes whose tombstones have expired.
     fn tick(&mut self, cx: &mut Context<'_, Self>) {
-        let (core, members_max) = (cx.core(), self.config.members_max);
+        let core = cx.core();
+        let members_max = self.config.members_max;
         if self.members.borrow().len() > members_max as usize {
             tracing::warn!(members_max, "the member table is full, so new members are ignored");
         }

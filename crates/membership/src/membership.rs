@@ -214,7 +214,8 @@ impl Membership {
         if !(1..=255).contains(&key.len()) {
             return Err(invalid("key", key, "1 to 255 bytes"));
         }
-        let (mut metadata, key) = (self.0.metadata(), Arc::<str>::from(key));
+        let mut metadata = self.0.metadata();
+        let key = Arc::<str>::from(key);
         if metadata.keys.contains_key(&key) {
             return Err(Error::KeyTaken(key.to_string()));
         }

@@ -106,7 +106,8 @@ pub(crate) fn decode(encoded: &[u8]) -> Option<(&[u8], Vec<Entry<'_>>)> {
         reader.bytes(len.into()).ok()
     }
     let mut reader = Reader::new(encoded.strip_prefix(MAGIC)?);
-    let (plain, mut entries) = (sized(&mut reader)?, Vec::new());
+    let plain = sized(&mut reader)?;
+    let mut entries = Vec::new();
     while !reader.is_empty() {
         entries.push([sized(&mut reader)?, sized(&mut reader)?]);
     }

@@ -35,7 +35,9 @@ impl Packets {
         transport: Arc<dyn Transport>,
         inbox: &Inbox<SwimHost>,
     ) -> Result<Self, RegisterError> {
-        let (callers, messages, requests) = (Callers::default(), inbox.clone(), inbox.clone());
+        let callers = Callers::default();
+        let messages = inbox.clone();
+        let requests = inbox.clone();
         let on_message = move |from: NodeIdentity, message: Incoming| {
             let packet = Packet::decode(&message.body)?;
             let _ = messages.deliver(Input::Message { from: from.node, packet }, message.body.len());

@@ -280,7 +280,9 @@ impl Swim {
 
     fn start_confirmation(&mut self, id: u64, about: NodeId) {
         self.sequence += 1;
-        let (sequence, next, deadline) = (self.sequence, self.now, self.now + self.config.leave_timeout);
+        let sequence = self.sequence;
+        let next = self.now;
+        let deadline = self.now + self.config.leave_timeout;
         if !self.confirmations.start(Confirmation { id, about, sequence, next, deadline }) {
             self.outputs.push_back(Output::Confirmed { id, acknowledged: false });
         }

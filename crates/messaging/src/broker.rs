@@ -115,7 +115,9 @@ pub trait Broker: Send + Sync + 'static {
     /// error. By default it calls [`resolve`](Self::resolve) for each.
     async fn resolve_all(&self, topic: &str, group: &str, resolution: Resolution) -> Result<u64> {
         // Replayed messages can fail again meanwhile, so the count at the start bounds the loop.
-        let (mut left, mut after, mut resolved) = (self.stats(topic, group).await?.dead_letters, 0, 0);
+        let mut left = self.stats(topic, group).await?.dead_letters;
+        let mut after = 0;
+        let mut resolved = 0;
         while left > 0 {
             let page = self.dead_letters(topic, group, after, left.min(64) as usize).await?;
             left = if page.is_empty() { 0 } else { left.saturating_sub(page.len() as u64) };

@@ -217,7 +217,8 @@ impl Held {
         if self.is_expired() {
             return Err(Error::LeaseLost { sequence: self.lease.message.sequence });
         }
-        let (sent, answer) = (Instant::now(), self.session.settle(&self.lease, settlement));
+        let sent = Instant::now();
+        let answer = self.session.settle(&self.lease, settlement);
         if tokio::runtime::Handle::try_current().is_ok() {
             let unanswered =
                 |elapsed| Error::Unavailable { outcome: Outcome::Unknown, source: Arc::new(elapsed) };

@@ -79,7 +79,8 @@ fn compare(stored: &Value, kept: &Value, is_equivalent: &dyn Fn(&Value) -> bool,
     if all.iter().all(|it| dropped.is_declared(it.name)) || are_ignored(all) || !is_equivalent(stored) {
         return all.iter().filter(|it| !it.is_written).for_each(|it| _ = dropped.note(it.name));
     }
-    let (mut read, mut ignored) = (BTreeSet::new(), BTreeSet::new());
+    let mut read = BTreeSet::new();
+    let mut ignored = BTreeSet::new();
     while let Some(mut suspect) =
         search.suspects.pop_front().filter(|_| read.len() + ignored.len() < PLACES_MAX)
     {
@@ -109,7 +110,8 @@ impl<'a> Search<'a> {
         if let Value::Array(items) = stored {
             // A set has another order, so only the items that have changed are paired.
             let others = kept.as_array().map_or(&[][..], Vec::as_slice);
-            let (before, after) = (HashSet::<&Value>::from_iter(items), HashSet::<&Value>::from_iter(others));
+            let before = HashSet::<&Value>::from_iter(items);
+            let after = HashSet::<&Value>::from_iter(others);
             let is_in_order =
                 items.iter().zip(others).all(|(item, other)| item == other || !after.contains(item));
             let mut changed = others.iter().filter(|other| !before.contains(other));
@@ -143,7 +145,8 @@ impl<'a> Search<'a> {
                 self.find(value, kept, path);
             } else {
                 let heir = gains.iter().find(|gain| discriminant(**gain) == discriminant(value));
-                let (heir, is_written) = (kept.or(heir.copied()).unwrap_or(&Value::Null), kept.is_some());
+                let heir = kept.or(heir.copied()).unwrap_or(&Value::Null);
+                let is_written = kept.is_some();
                 self.suspects.push_back(Suspect {
                     path: path.clone(),
                     name,

@@ -130,11 +130,13 @@ impl Message {
             let length = text.as_ref().map_or(1, String::len);
             ensure((1..=1024).contains(&length), field, || format!("{length} bytes is outside 1..=1024"))?;
         }
-        let (count, bytes) = (self.headers.len(), self.header_bytes());
+        let count = self.headers.len();
+        let bytes = self.header_bytes();
         ensure(count <= 64 && bytes <= 8192, "headers", || {
             format!("{count} entries of {bytes} bytes exceed 64 entries or 8192 bytes")
         })?;
-        let (bytes, max) = (self.size(), config.message_bytes_max.min(config.bytes_max));
+        let bytes = self.size();
+        let max = config.message_bytes_max.min(config.bytes_max);
         if bytes > max { Err(Error::TooLarge { bytes, max }) } else { Ok(()) }
     }
 }

@@ -26,7 +26,8 @@ pub(crate) fn record_age(topic: &str, group: &str, age: std::time::Duration) {
 pub(crate) fn record_handled(topic: &str, group: &str, result: &'static str) {
     #[cfg(feature = "metrics")]
     {
-        let (topic, group) = (topic.to_owned(), group.to_owned());
+        let topic = topic.to_owned();
+        let group = group.to_owned();
         metrics::counter!("quorate_messaging_handled_total", "topic" => topic, "group" => group, "result" => result)
             .increment(1);
     }

@@ -58,7 +58,8 @@ pub struct Worker<T> {
 
 impl<T: Payload> Worker<T> {
     pub(crate) fn new(group: Group<T>) -> Self {
-        let (handler_timeout, shutdown_timeout) = (Duration::from_secs(900), Duration::from_secs(30));
+        let handler_timeout = Duration::from_secs(900);
+        let shutdown_timeout = Duration::from_secs(30);
         Self { group, concurrency: 1, handler_timeout, shutdown_timeout }
     }
 
@@ -124,7 +125,8 @@ impl<T: Payload> Worker<T> {
     {
         self.check_ranges().map_err(OutOfRange::into_error)?;
         let publisher = Publisher::new(WorkerStatus::default());
-        let (observer, availability) = (publisher.observer(), self.group.topic.availability());
+        let observer = publisher.observer();
+        let availability = self.group.topic.availability();
         let task = Task::spawn(|shutdown| async move {
             self.serve(shutdown.requested(), handler, publisher, availability).await
         });
@@ -147,9 +149,11 @@ impl<T: Payload> Worker<T> {
         H: Fn(Message<T>) -> F + Send + Sync + 'static,
         F: Future<Output = Result<(), Failure>> + Send + 'static,
     {
-        let ((cancel, cancelled), slots) = (watch::channel(()), Semaphore::new(self.concurrency));
+        let (cancel, cancelled) = watch::channel(());
+        let slots = Semaphore::new(self.concurrency);
         let shared = Arc::new(Shared { slots, worker: self, handler, cancelled, publisher });
-        let (mut tasks, mut session) = (JoinSet::new(), None);
+        let mut tasks = JoinSet::new();
+        let mut session = None;
         let result = tokio::select! {
             biased;
             _ = shutdown => Ok(()),
@@ -269,7 +273,8 @@ where
 
     async fn process(self: Arc<Self>, mut held: Held) {
         let group = &self.worker.group;
-        let (topic, sequence) = (group.topic.name(), held.lease.message.sequence);
+        let topic = group.topic.name();
+        let sequence = held.lease.message.sequence;
         let handling = async |held| (self.handle(held).await, current::is_acknowledging());
         let (settlement, has_acknowledged) =
             current::Current::of(&held.lease, self.worker.handler_timeout).scope(handling(&mut held)).await;
@@ -328,7 +333,8 @@ where
 
     /// Never returns.
     async fn report_outages(&self, availability: Availability) {
-        let (mut availability, mut is_out) = (availability.chain(stream::pending()), false);
+        let mut availability = availability.chain(stream::pending());
+        let mut is_out = false;
         while let Some(result) = availability.next().await {
             if std::mem::replace(&mut is_out, result.is_err()) != is_out {
                 self.update(|status| status.outage = result.err());

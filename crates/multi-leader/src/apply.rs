@@ -18,8 +18,8 @@ use super::stamp::{Clocks, lift, successor, time_of, tolerance};
 
 pub(crate) fn read(cx: &Ctx, key: &Bytes, record: &Record) -> Result<Reply, Error> {
     let latest = record.versions.iter().map(|version| version.stamp).max().unwrap_or_default();
-    let (values, context) =
-        (live(&record.versions), Context { versions: unpruned_context(cx, key, record), latest });
+    let values = live(&record.versions);
+    let context = Context { versions: unpruned_context(cx, key, record), latest };
     let seen = |value| Box::new(Seen { value, values, context });
     match cx.config.conflicts.resolve(key, &record.versions) {
         Ok(value) => Ok(Reply::Read(seen(value))),
@@ -58,7 +58,8 @@ pub(crate) fn write(
     let mut versions = record.versions.clone();
     versions.retain(|version| !seen.versions.contains(version.dot));
     if keeps_siblings {
-        let (versions_max, bytes_max) = (cx.config.versions_max, cx.config.record_bytes_max);
+        let versions_max = cx.config.versions_max;
+        let bytes_max = cx.config.record_bytes_max;
         if versions.len() >= versions_max {
             return Err(Error::Versions { limit: versions_max });
         }

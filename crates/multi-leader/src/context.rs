@@ -176,7 +176,8 @@ impl Ctx {
     pub(crate) fn reissue(&mut self, version: &mut Version, context: &mut VersionVector) -> Option<()> {
         let dot = self.next_dot()?;
         context.raise(dot.actor(), dot.counter()).ok()?;
-        (self.counts.writes, version.dot) = (dot.counter(), dot);
+        self.counts.writes = dot.counter();
+        version.dot = dot;
         Some(())
     }
 

@@ -71,7 +71,8 @@ impl Knowledge {
     }
 
     pub(crate) fn from_bytes(bytes: &Bytes) -> Result<Self, WireError> {
-        let (mut reader, mut scopes) = (Reader::new(bytes.clone()), Vec::new());
+        let mut reader = Reader::new(bytes.clone());
+        let mut scopes = Vec::new();
         while !reader.is_empty() {
             scopes.push((Scope::read(&mut reader)?, read_vector(&mut reader)?));
         }

@@ -145,7 +145,8 @@ impl Metadata {
     }
 
     fn new(counts: Counts, identity: Identity, knowledge: Knowledge, evicted: Evicted) -> Self {
-        let (checkpoints, writes) = (BTreeMap::new(), Vec::new());
+        let checkpoints = BTreeMap::new();
+        let writes = Vec::new();
         Self { counts, identity, knowledge, evicted, checkpoints, lost_checkpoint: false, writes }
     }
 
@@ -252,7 +253,8 @@ impl Identity {
     }
 
     fn read(reader: &mut Reader) -> Result<Self, WireError> {
-        let (node, keeps_siblings) = (NodeId::new(reader.u64()?), reader.flag("conflict policy")?);
+        let node = NodeId::new(reader.u64()?);
+        let keeps_siblings = reader.flag("conflict policy")?;
         let writes_before = reader.u64()?;
         let mut epochs = Epochs { current: StoreId::new(reader.u128()?), past: Vec::new() };
         for _ in 0..reader.count(24)? {

@@ -61,8 +61,8 @@ impl Node {
     pub fn new(config: Config, recovered: &Recovered, boot: BootId, now: Time) -> Result<Self, ConfigError> {
         config.validate().map_err(Broken::logged)?;
         let mut metadata = Metadata::open(&config, recovered, boot)?;
-        let (checkpoints, lost_checkpoint) =
-            (std::mem::take(&mut metadata.checkpoints), metadata.lost_checkpoint);
+        let checkpoints = std::mem::take(&mut metadata.checkpoints);
+        let lost_checkpoint = metadata.lost_checkpoint;
         let mut cx = Ctx::new(config, metadata, recovered.store, boot, now);
         if lost_checkpoint {
             cx.event(Event::MetadataDamaged { what: "a link's checkpoint" });
@@ -252,7 +252,8 @@ impl Core for Node {
     }
 
     fn fingerprint(&self) -> u64 {
-        let (mut hasher, cx) = (Fingerprint::default(), &self.cx);
+        let mut hasher = Fingerprint::default();
+        let cx = &self.cx;
         let Counts { writes, changes, last_evicted, tombstones, .. } = cx.counts;
         (cx.store, writes, changes, last_evicted, tombstones, &cx.knowledge).hash(&mut hasher);
         (self.jobs.lengths(), cx.out.deferred()).hash(&mut hasher);

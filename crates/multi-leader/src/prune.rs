@@ -48,7 +48,8 @@ impl Pruner {
             self.next_pass = cx.now + cx.config.pull_wait(0);
             // A shorter vector covers no long context.
             if cx.knowledge.of_any_key().len() >= OLD_ORIGINS_MAX {
-                (self.cursor, cx.may_have_long) = (Some(Bytes::new()), false);
+                self.cursor = Some(Bytes::new());
+                cx.may_have_long = false;
             }
         }
         if let Some(from) = self.cursor.take() {
@@ -59,7 +60,8 @@ impl Pruner {
 
     /// Queues the records that no active peer still has to pull, and removes the obsolete entries.
     pub(crate) fn on_page(&mut self, cx: &mut Ctx, server: &Server, jobs: &mut Jobs, scanned: &Scanned) {
-        (self.cursor, self.is_reading) = (next_page(scanned), false);
+        self.cursor = next_page(scanned);
+        self.is_reading = false;
         self.next_pass = cx.now + cx.config.pull_wait(0);
         let pulled = server.tombstones_needed_after(cx);
         for entry in &scanned.records {
@@ -114,7 +116,8 @@ pub(crate) fn prune_stored(cx: &mut Ctx, server: &mut Server, key: &Bytes, entry
     }
     let Some(kept) = without(&stored.record.context, &old_origins(&stored.record)) else { return };
     if evict(cx, key, &stored.record.context, change) {
-        (stored.record.context, *unpruned) = (kept, None);
+        stored.record.context = kept;
+        *unpruned = None;
         cx.write_record(key, stored);
         cx.out.write(write_entry(LONG, change, None));
         server.note_change(key, change);
@@ -124,7 +127,8 @@ pub(crate) fn prune_stored(cx: &mut Ctx, server: &mut Server, key: &Bytes, entry
 /// The context to give a client. It includes the origins that any site may have pruned from the record, because the
 /// client can take it to a site that still holds their versions.
 pub(crate) fn unpruned_context(cx: &Ctx, key: &[u8], record: &Record) -> VersionVector {
-    let (mut context, newest) = (record.context.clone(), newest_counts(record));
+    let mut context = record.context.clone();
+    let newest = newest_counts(record);
     // A write of this key that the site knows is in the record, or is replaced.
     for (origin, count) in cx.known_of_key(key).iter() {
         if newest.get(&store_tag(origin)).is_some_and(|newest| count < *newest) && context.get(origin) == 0 {

@@ -247,7 +247,8 @@ impl Puller {
         link.behind = None;
         if link.skipped.is_some() {
             // A peer of an earlier release may start the next resynchronization at once, so pause after the last page.
-            (link.last_sent, link.resends) = (place.cursor.is_none().then_some(cx.now), 0);
+            link.last_sent = place.cursor.is_none().then_some(cx.now);
+            link.resends = 0;
             link.ahead = Some(place);
             return false;
         }
@@ -272,8 +273,11 @@ impl Puller {
 impl Upstream {
     /// Drops the open pull, and pulls from the checkpoint again.
     fn rewind(&mut self) {
-        (self.skipped, self.ahead, self.last_sent) = (None, None, None);
-        (self.answered_call, self.is_obsolete) = (self.call, self.is_applying);
+        self.skipped = None;
+        self.ahead = None;
+        self.last_sent = None;
+        self.answered_call = self.call;
+        self.is_obsolete = self.is_applying;
     }
 
     fn resend_at(&self, cx: &Ctx) -> Option<Time> {
@@ -282,7 +286,8 @@ impl Upstream {
 
     fn next_pull(&mut self, cx: &Ctx) -> Pull {
         if self.answered_call == self.call {
-            (self.first_sent, self.resends) = (cx.now, 0);
+            self.first_sent = cx.now;
+            self.resends = 0;
             let are_ages_old = self.ages_asked.is_none_or(|at| cx.now >= at + cx.config.idle / 2);
             if are_ages_old && !cx.config.conflicts.keeps_siblings() {
                 self.ages_asked = Some(cx.now);
@@ -300,7 +305,8 @@ impl Upstream {
         };
         // Writes made while the pull waits need not come back either.
         let _ = known.raise(cx.identity.epochs.current, VersionVector::COUNT_MAX);
-        let (policy, wants_ages) = (cx.config.conflicts.number(), self.ages_asked == Some(self.first_sent));
+        let policy = cx.config.conflicts.number();
+        let wants_ages = self.ages_asked == Some(self.first_sent);
         let is_skipping = Some(self.ahead.is_some());
         Pull { call: self.call, place, known, hold: true, policy, wants_ages, is_skipping }
     }
@@ -333,8 +339,11 @@ impl Upstream {
             cx.event(Event::Ahead { from, store, by });
         }
         self.skew = header.and_then(|header| skew(cx, header.wall, self.first_sent)).unwrap_or(0);
-        (self.answered_call, self.answered, self.last_sent) = (self.call, Some(self.first_sent), None);
-        (self.is_applying, self.is_obsolete) = (true, false);
+        self.answered_call = self.call;
+        self.answered = Some(self.first_sent);
+        self.last_sent = None;
+        self.is_applying = true;
+        self.is_obsolete = false;
         self.received.begin(header.map(|header| header.boot));
         true
     }
@@ -364,7 +373,8 @@ impl Upstream {
 
 /// Returns how far a peer's clock, read at some time after `since`, is ahead, if that exceeds the tolerance.
 fn skew(cx: &Ctx, theirs: u64, since: Time) -> Option<i64> {
-    let (wall, tolerance) = (cx.wall().filter(|_| theirs > 0)?, tolerance(cx.config.drift_max));
+    let wall = cx.wall().filter(|_| theirs > 0)?;
+    let tolerance = tolerance(cx.config.drift_max);
     let earliest = wall.saturating_sub(cx.now.since(since).as_millis() as u64);
     let is_wrong = theirs.saturating_sub(wall).max(earliest.saturating_sub(theirs)) > tolerance;
     is_wrong.then(|| theirs as i64 - wall as i64)

@@ -52,7 +52,8 @@ impl Record {
     ) -> Result<Vec<Version>, quorate_clocks::Error> {
         let mut context = self.context.clone();
         context.merge(&other.context)?;
-        let (mut kept, mut new) = (Vec::new(), Vec::new());
+        let mut kept = Vec::new();
+        let mut new = Vec::new();
         for version in &other.versions {
             if self.context.contains(version.dot) {
                 continue;
@@ -73,7 +74,8 @@ impl Record {
         }
         kept.append(&mut new);
         kept.sort_by_key(|version| version.dot);
-        (self.context, self.versions) = (context, kept);
+        self.context = context;
+        self.versions = kept;
         Ok(conflicts.settle(&mut self.versions))
     }
 
@@ -97,7 +99,8 @@ impl Record {
         let count = reader.room_for(count, 36)?;
         let mut versions: Vec<Version> = Vec::with_capacity(count);
         for _ in 0..count {
-            let (actor, counter) = (StoreId::new(reader.u128()?), reader.u64()?);
+            let actor = StoreId::new(reader.u128()?);
+            let counter = reader.u64()?;
             let dot = Dot::new(actor, counter).ok_or(WireError::Field("dot"))?;
             let stamp = HybridStamp::from_u64(reader.u64()?);
             let length = reader.optional_length()?;

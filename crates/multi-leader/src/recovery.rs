@@ -51,7 +51,8 @@ impl Recovery {
 
     pub(crate) fn start_if_due(&mut self, cx: &mut Ctx) {
         if *self == Self::Due {
-            (*self, cx.index) = (Self::Running, Index::new(cx.boot.get()));
+            *self = Self::Running;
+            cx.index = Index::new(cx.boot.get());
             scan(cx, Pass { keyspace: CHANGES, saw_corruption: false, unlisted: Vec::new() }, Bytes::new());
         }
     }
@@ -142,7 +143,8 @@ fn finish_rebuild(cx: &mut Ctx, repairs: &mut Repairs, pass: Pass) {
             repairs.report(cx, &key);
         }
     }
-    (cx.counts.keys, cx.counts.tombstones) = (cx.index.len(), cx.index.tombstones());
+    cx.counts.keys = cx.index.len();
+    cx.counts.tombstones = cx.index.tombstones();
 }
 
 const PAGE_BYTES: usize = 1 << 20;

@@ -63,7 +63,8 @@ impl Repairs {
         if self.keys.is_empty() {
             self.asked.clear();
         }
-        let (known, first_call) = (cx.known_of_key(key), self.call + 1);
+        let known = cx.known_of_key(key);
+        let first_call = self.call + 1;
         self.keys.insert(key.clone(), Repair { known, first_call, answers: BTreeMap::new(), covered: None });
     }
 
@@ -185,7 +186,8 @@ impl Repairs {
         if !cx.config.links.keys().all(|node| repair.answers.contains_key(node)) {
             return false;
         }
-        let (mut record, mut lost) = (Record::default(), Vec::new());
+        let mut record = Record::default();
+        let mut lost = Vec::new();
         for answer in repair.answers.values() {
             let Ok(more) = record.join(answer, &VersionVector::new(), cx.config.conflicts) else {
                 return false;
@@ -215,7 +217,8 @@ impl Repairs {
         }
         self.keys.remove(key);
         record.versions.iter().for_each(|version| cx.observe(version.stamp));
-        (entry.stored.record, entry.state) = (record, State::Changed);
+        entry.stored.record = record;
+        entry.state = State::Changed;
         cx.report_conflict(key, lost);
         cx.event(Event::Mended { key: key.clone(), is_whole });
         true

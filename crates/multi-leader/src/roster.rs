@@ -116,7 +116,8 @@ impl Peers {
         header: Option<&Header>,
     ) -> Admission {
         let Some(peer) = self.0.get_mut(&from) else { return Admission::Undecided };
-        (peer.digest, peer.is_admitted) = (header.map(|header| header.digest), false);
+        peer.digest = header.map(|header| header.digest);
+        peer.is_admitted = false;
         if header
             .is_some_and(|header| header.roster.is_empty() && !roster.members.contains_key(&header.witness))
         {

@@ -136,7 +136,9 @@ impl Server {
             |place: &Place| is_provisional(cx, place) || cx.identity.epochs.holds(place, cx.counts.changes);
         pull.place.take_if(|place| place.scope != *scope || !is_valid(place));
         let boot = protocol.header().map(|header| header.boot);
-        let (mut is_page_due, mut has_waited, mut in_flight) = (false, false, InFlight::default());
+        let mut is_page_due = false;
+        let mut has_waited = false;
+        let mut in_flight = InFlight::default();
         if let Some(peer) = self.peers.get_mut(&from) {
             peer.last_pull = cx.now;
             match peer.in_flight.repeat(cx.now, cx.config.resend_after) {
@@ -188,20 +190,24 @@ impl Server {
     fn start_reply(&mut self, cx: &mut Ctx, puller: &Puller, repairs: &Repairs, to: NodeId) {
         let Some(peer) = self.peers.get_mut(&to) else { return };
         let Some(mut place) = peer.pull.place.clone().or_else(|| first_place(cx, to)) else { return };
-        let (call, last, last_evicted) = (peer.pull.call, cx.counts.changes, cx.counts.last_evicted);
+        let call = peer.pull.call;
+        let last = cx.counts.changes;
+        let last_evicted = cx.counts.last_evicted;
         let known = cx.known(&place.scope);
         let is_withholding = || repairs.affects(&place.scope) || self.oversized.affects(&place.scope);
         if let Some(resume) =
             cx.identity.epochs.resume_position(&place).filter(|_| place.cursor.is_none() && !is_withholding())
         {
-            (place.store, place.position) = (cx.identity.epochs.mark(last), resume);
+            place.store = cx.identity.epochs.mark(last);
+            place.position = resume;
         }
         // While a key is left out, a resynchronization does not make the peer's vector grow, and would repeat forever.
         let can_learn = !is_provisional(cx, &place) && peer.pull.is_skipping != Some(true);
         let lacks_unlisted = || can_learn && !peer.pull.known.descends(&cx.evicted.unlisted.meet(&known));
         if place.cursor.is_none() && (place.position < last_evicted || lacks_unlisted()) {
             // The peer may hold keys whose tombstones are evicted here, so it must resynchronize.
-            (place.position, place.cursor) = (last, Some(Bytes::new()));
+            place.position = last;
+            place.cursor = Some(Bytes::new());
         }
         let after = place.position;
         if place.cursor.is_none() && after >= last && peer.due.is_some_and(|due| cx.now < due) {
@@ -209,7 +215,9 @@ impl Server {
         }
         // Changes go between two pages, so that the peer does not fall behind the evictions again.
         let is_page_due = peer.is_page_due || !(last_evicted..last).contains(&after);
-        (peer.deletes_after, peer.is_reading, peer.is_resyncing) = (after, true, place.cursor.is_some());
+        peer.deletes_after = after;
+        peer.is_reading = true;
+        peer.is_resyncing = place.cursor.is_some();
         if place.cursor.as_ref().is_some_and(|from| from.is_empty() || is_page_due) {
             return self.read_page(cx, to, call, place);
         }
@@ -272,7 +280,8 @@ impl Server {
             return self.restart_reply(to);
         }
         if let Some((left_out, _)) = changes.get(records.len()) {
-            (reply.place.position, reply.is_complete) = (left_out - 1, false);
+            reply.place.position = left_out - 1;
+            reply.is_complete = false;
         }
         let is_copy = |change| peer.boot.is_some_and(|boot| puller.is_copy(to, boot, change));
         // An evicted delete cannot beat an earlier put that arrives later. So a peer that has applied both may still hold
@@ -280,7 +289,8 @@ impl Server {
         let is_needed = |Stored { change, record }: &Stored| {
             record.is_removed() || !(peer.pull.known.descends(&record.context) || is_copy(*change))
         };
-        let (mut needed, mut is_waiting) = (Vec::new(), false);
+        let mut needed = Vec::new();
+        let mut is_waiting = false;
         for ((change, key), stored) in changes.into_iter().zip(records) {
             let bytes = key.len() + stored.as_ref().map_or(0, Bytes::len);
             match stored.and_then(|stored| Stored::decode(&key, &stored)) {
@@ -293,7 +303,9 @@ impl Server {
                 None => repairs.report(cx, &key),
             }
             if !peer.skip(cx, &mut reply.place, change) {
-                (reply.place.position, reply.is_complete, is_waiting) = (change - 1, false, true);
+                reply.place.position = change - 1;
+                reply.is_complete = false;
+                is_waiting = true;
                 break;
             }
         }
@@ -363,7 +375,8 @@ impl Server {
         };
         let mut corrupt = audit.first_missing(&place, last, &scanned);
         let from = std::mem::replace(&mut place.cursor, next_page(&scanned)).unwrap_or_default();
-        let (mut records, mut oversized) = (Vec::new(), None);
+        let mut records = Vec::new();
+        let mut oversized = None;
         for (key, stored) in scanned.records.into_iter().filter(|(key, _)| place.scope.contains(key)) {
             if corrupt.as_ref().is_some_and(|corrupt| *corrupt < key) {
                 break;
@@ -392,7 +405,8 @@ impl Server {
         }
         let protocol = self.finish_reply(cx, to, &mut place, &records, false);
         // Each page carries it, because a tombstone ahead of the cursor may have been evicted since the first.
-        let (evicted, is_partial) = (cx.evicted.all.clone(), is_provisional(cx, &place));
+        let evicted = cx.evicted.all.clone();
+        let is_partial = is_provisional(cx, &place);
         cx.send_after_sync(
             to,
             protocol,
@@ -414,7 +428,9 @@ impl Server {
             .resume_position(place)
             .map_or(epochs.mark(cx.counts.changes), |resume| epochs.provisional_mark(resume));
         let Some(peer) = self.peers.get_mut(&to) else { return Protocol::V1 };
-        (peer.due, peer.is_reading, peer.is_page_due) = (None, false, is_page_due);
+        peer.due = None;
+        peer.is_reading = false;
+        peer.is_page_due = is_page_due;
         peer.in_flight.sent(cx.now, records);
         reply_protocol(cx, to, peer.boot)
     }

@@ -84,10 +84,12 @@ impl Site {
         config: Config,
         observer: impl FnMut(&Event) + Send + 'static,
     ) -> Result<Self, StartError> {
-        let (node, requests_max) = (config.node, config.requests_max);
+        let node = config.node;
+        let requests_max = config.requests_max;
         let limits =
             [("record_bytes_max", config.record_bytes_max), ("batch_bytes_max", config.batch_bytes_max)];
-        let (cluster, adopting) = (transport.local().cluster, transport.adopted_cluster());
+        let cluster = transport.local().cluster;
+        let adopting = transport.adopted_cluster();
         let new = |mut recovered: Recovered, boot| {
             let name = ClusterName::check(&recovered.states, cluster, adopting)?;
             quorate_storage::internal::restored::start_in(&mut recovered.states, cluster);

@@ -51,7 +51,8 @@ pub(crate) fn lift(time: HybridStamp, floor: HybridStamp) -> Option<HybridStamp>
 
 /// Returns the timestamp of a write at `now` that replaces `latest`.
 pub(crate) fn successor(latest: HybridStamp, now: HybridStamp, tolerance: u64) -> Option<HybridStamp> {
-    let (time, now) = (time_of(latest), time_of(now));
+    let time = time_of(latest);
+    let now = time_of(now);
     if time >= now && time.millis() - now.millis() <= tolerance {
         return latest.next();
     }

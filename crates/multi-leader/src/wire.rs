@@ -72,23 +72,27 @@ pub fn decode(bytes: Bytes) -> Result<Message, WireError> {
         VERSION => {}
         other => return Err(WireError::Version(other)),
     }
-    let (kind, call) = (reader.u8()?, reader.u64()?);
+    let kind = reader.u8()?;
+    let call = reader.u64()?;
     let message = match kind {
         1 => {
             let settles = reader.u8()?;
-            let (hold, has_place) = (reader.flag("patience")?, reader.flag("place")?);
+            let hold = reader.flag("patience")?;
+            let has_place = reader.flag("place")?;
             let place = has_place.then(|| read_place(&mut reader)).transpose()?;
             Message::Pull { call, place, known: read_vector(&mut reader)?, hold, settles }
         }
         2 => {
-            let (place, behind) = (read_place(&mut reader)?, reader.u64()?);
+            let place = read_place(&mut reader)?;
+            let behind = reader.u64()?;
             let records = read_records(&mut reader)?;
             let is_complete = reader.flag("completeness")?;
             let known = is_complete.then(|| read_vector(&mut reader)).transpose()?;
             Message::Changes { call, place, behind, records, known }
         }
         3 => {
-            let (place, from) = (read_place(&mut reader)?, read_bytes(&mut reader)?);
+            let place = read_place(&mut reader)?;
+            let from = read_bytes(&mut reader)?;
             let records = read_records(&mut reader)?;
             Message::Part { call, place, from, records, known: read_vector(&mut reader)? }
         }
@@ -115,8 +119,10 @@ pub(crate) fn put_place(out: &mut BytesMut, place: &Place) {
 }
 
 pub(crate) fn read_place(reader: &mut Reader) -> Result<Place, WireError> {
-    let (store, scope) = (StoreId::new(reader.u128()?), Scope::read(reader)?);
-    let (position, has_cursor) = (reader.u64()?, reader.flag("cursor")?);
+    let store = StoreId::new(reader.u128()?);
+    let scope = Scope::read(reader)?;
+    let position = reader.u64()?;
+    let has_cursor = reader.flag("cursor")?;
     let cursor = has_cursor.then(|| read_bytes(reader)).transpose()?;
     Ok(Place { store, scope, position, cursor })
 }

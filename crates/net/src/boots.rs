@@ -214,7 +214,8 @@ mod tests {
     #[test]
     fn arrival_order_breaks_a_tie_between_start_times() {
         let boots = Boots::new(10);
-        let (earlier, later) = (met(&boots, 1, 100), met(&boots, 2, 100));
+        let earlier = met(&boots, 1, 100);
+        let later = met(&boots, 2, 100);
         // The earlier connection's handshake finishes last.
         let _standing = boots.meet(&later).expect("it is the first");
         assert!(boots.meet(&earlier).is_none());
@@ -254,7 +255,8 @@ mod tests {
         let boots = Boots::new(3);
         let _connected = boots.meet(&met(&boots, 1, 1)).expect("it is the first");
         for number in 0..1000 {
-            let (node, boot) = (NodeId::new(2 + number % 7), BootId::new(number));
+            let node = NodeId::new(2 + number % 7);
+            let boot = BootId::new(number);
             assert!(boots.meet(&Met { node, boot, started: number, arrival: boots.arrival() }).is_some());
         }
         let known = boots.lock();

@@ -93,7 +93,9 @@ mod tests {
     proptest! {
         #[test]
         fn every_deadline_expires_on_time(steps in prop::collection::vec((0..30u64, 1..400u64, 0..8u32), 0..400)) {
-            let (mut deadlines, mut live, mut now) = (Deadlines::default(), BTreeMap::new(), Instant::now());
+            let mut deadlines = Deadlines::default();
+            let mut live = BTreeMap::new();
+            let mut now = Instant::now();
             for (id, (pause_ms, within_ms, ended)) in (8..).zip(steps) {
                 let at = now + Duration::from_millis(within_ms);
                 live.insert(id, at);
@@ -122,7 +124,9 @@ mod tests {
 
     #[test]
     fn sweeping_costs_a_constant_amortised_time() {
-        let (mut deadlines, swept, now) = (Deadlines::default(), Cell::new(0), Instant::now());
+        let mut deadlines = Deadlines::default();
+        let swept = Cell::new(0);
+        let now = Instant::now();
         deadlines.horizon = Some(now + Duration::from_secs(10));
         for step in 0..10_000 {
             // Every entry passes the liveness check, although the reported live count is small.

@@ -128,7 +128,8 @@ impl DnsResolver {
     async fn addresses(self, host: Name, until: Instant) -> Records<IpAddr> {
         let mut queries = JoinSet::new();
         for is_ipv6 in [true, false] {
-            let (resolver, host) = (self.clone(), host.clone());
+            let resolver = self.clone();
+            let host = host.clone();
             queries.spawn(async move { resolver.address_records(host, is_ipv6).await });
         }
         let (families, ttls): (Vec<_>, Vec<_>) = gathered(queries, until).await?.into_iter().unzip();
@@ -233,7 +234,8 @@ async fn gathered<T: 'static>(
     mut queries: JoinSet<io::Result<(T, Duration)>>,
     mut until: Instant,
 ) -> io::Result<Vec<(T, Duration)>> {
-    let (mut found, mut failed) = (Vec::new(), None);
+    let mut found = Vec::new();
+    let mut failed = None;
     while let Ok(Some(answered)) = timeout_at(until, queries.join_next()).await {
         match answered.map_err(io::Error::other).and_then(|answered| answered) {
             Ok(answer) => {

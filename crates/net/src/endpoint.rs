@@ -252,7 +252,9 @@ impl Endpoint {
         for peer in self.shared.peers() {
             peer.links().for_each(|link| link.close());
         }
-        let (shared, tasks, mut alive) = (self.shared.clone(), self.tasks.clone(), self.alive.subscribe());
+        let shared = self.shared.clone();
+        let tasks = self.tasks.clone();
+        let mut alive = self.alive.subscribe();
         async move {
             let _ = tokio::time::timeout(by, alive.wait_for(|alive| *alive == 0)).await;
             abort(&shared, &tasks);
@@ -275,7 +277,8 @@ impl Endpoint {
     /// Runs a task that [`abort`] ends, and whose end [`shutdown`](Self::shutdown) waits for.
     fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
         // Boxed, because the handle keeps a finished task's own memory until the next spawn.
-        let (work, alive) = (Box::pin(work), Alive::new(self.alive.clone()));
+        let work = Box::pin(work);
+        let alive = Alive::new(self.alive.clone());
         let mut tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
         tasks.retain(|task| !task.is_finished());
         let task = self.runtime.spawn(async move {

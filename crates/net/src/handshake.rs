@@ -148,7 +148,8 @@ impl Hello {
     pub(crate) fn new(identity: NodeIdentity, expected: NodeId, class: Class, body_max: usize) -> Self {
         let body_max = u32::try_from(body_max).unwrap_or(u32::MAX);
         let versions = (VERSION, VERSION);
-        let (objection, integrity) = (Rejection::None, Integrity::Checksum);
+        let objection = Rejection::None;
+        let integrity = Integrity::Checksum;
         Self {
             versions,
             class,
@@ -206,10 +207,12 @@ impl Hello {
         };
         let body_max = u64_at(bytes, 48) as u32;
         let expected = NodeId::new(u64_at(bytes, 40));
-        let (objection, continues) = (Rejection::from_wire(bytes[13]), bytes[14] == 1);
+        let objection = Rejection::from_wire(bytes[13]);
+        let continues = bytes[14] == 1;
         let integrity = if bytes[15] == 1 { Integrity::Sealed } else { Integrity::Checksum };
         let started = u64_at(bytes, 56);
-        let (is_invitable, is_reverse) = (bytes[52] & 1 != 0, bytes[52] & 2 != 0);
+        let is_invitable = bytes[52] & 1 != 0;
+        let is_reverse = bytes[52] & 2 != 0;
         Ok(Self {
             versions,
             class,
@@ -248,8 +251,8 @@ impl Hello {
 
     /// The checks that both sides run. `theirs` is the remote side's hello.
     fn verdict(dialler: &Self, acceptor: &Self, theirs: &Self) -> Result<(), Refusal> {
-        let (low, high) =
-            (dialler.versions.0.max(acceptor.versions.0), dialler.versions.1.min(acceptor.versions.1));
+        let low = dialler.versions.0.max(acceptor.versions.0);
+        let high = dialler.versions.1.min(acceptor.versions.1);
         if low > high {
             return Err(Refusal::Version { min: theirs.versions.0, max: theirs.versions.1 });
         }

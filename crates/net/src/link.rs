@@ -180,7 +180,8 @@ impl Link {
         }
         let mut left = Vec::new();
         // Keep expensive work outside the contended lock.
-        let (expires, (answer, answered)) = (expiry(&message), oneshot::channel());
+        let expires = expiry(&message);
+        let (answer, answered) = oneshot::channel();
         let mut state = self.lock();
         if let Err(refused) = state.admit(&message, self.body_max, &mut left) {
             drop(state);
@@ -329,7 +330,8 @@ impl State {
         if message.body.len() > max {
             return Err(Refused::TooLarge { max });
         }
-        let (lane, len) = (message.lane, message.body.len());
+        let lane = message.lane;
+        let len = message.body.len();
         if self.queues.has_room(lane, len) {
             return Ok(());
         }

@@ -147,7 +147,8 @@ impl Listener {
     /// predecessor finish.
     fn admit(&mut self, arrived: Arrived) {
         let Arrived { stream, reader, theirs, access, place, visit, arrival, order } = arrived;
-        let (node, boot) = (theirs.identity.node, theirs.identity.boot);
+        let node = theirs.identity.node;
+        let boot = theirs.identity.boot;
         // Handshake tasks finish in any order, and an abandoned attempt's hello can arrive after the next one's.
         if self.newest.get(&(node, theirs.class)).is_some_and(|it| it.is_newer_than(&theirs, order)) {
             tracing::debug!(peer = %theirs.identity, "closed incoming connection: peer has opened a newer one");
@@ -158,7 +159,8 @@ impl Listener {
             tracing::debug!(peer = %theirs.identity, "closed incoming connection: peer process was superseded");
             return;
         };
-        let (mut before, mut tasks) = (Vec::new(), Vec::new());
+        let mut before = Vec::new();
+        let mut tasks = Vec::new();
         for class in [Class::Main, Class::Bulk] {
             if let Some(served) = self.newest.get(&(node, class)) {
                 if served.boot != boot || class == theirs.class {

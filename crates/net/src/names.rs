@@ -148,7 +148,9 @@ impl<C: Connector> Names<C> {
 
     /// Starts a query that records its answer even if the caller stops waiting.
     fn query(&self, key: &Key) -> oneshot::Receiver<io::Result<()>> {
-        let (resolver, state, key) = (self.resolver.clone(), self.state.clone(), key.clone());
+        let resolver = self.resolver.clone();
+        let state = self.state.clone();
+        let key = key.clone();
         let limit = QUERY_MAX.max(self.resolve_max.unwrap_or_default());
         let (done, result) = oneshot::channel();
         let mut queries = self.queries.lock().unwrap_or_else(PoisonError::into_inner);
@@ -275,7 +277,8 @@ impl State {
         self.attempts += 1;
         let attempt = self.attempts;
         if let Some(known) = self.known.get_mut(&key) {
-            let (before, addresses) = (known.answer.addresses(), answer.addresses());
+            let before = known.answer.addresses();
+            let addresses = answer.addresses();
             known.forget_suspects(&addresses);
             let is_new =
                 |address: &SocketAddr| !before.contains(address) && !known.suspects.contains_key(address);
@@ -284,7 +287,9 @@ impl State {
             // An address that disappears before it is tried does not count as new when it returns.
             let seen = Instant::now();
             known.suspects.extend(new.into_iter().map(|address| (address, Suspect { attempt: 0, seen })));
-            (known.answer, known.until, known.attempt) = (answer, until, attempt);
+            known.answer = answer;
+            known.until = until;
+            known.attempt = attempt;
             return;
         }
         if self.known.len() >= KNOWN_MAX {
@@ -293,7 +298,8 @@ impl State {
                 self.known.remove(&oldest);
             }
         }
-        let (suspects, used) = (BTreeMap::new(), BTreeMap::new());
+        let suspects = BTreeMap::new();
+        let used = BTreeMap::new();
         self.known.insert(key, Known { answer, until, suspects, version: 0, used, attempt });
     }
 

@@ -180,7 +180,8 @@ impl Route {
                 Ended::For(why) => return why,
                 Ended::Succeeded { old: before, by } => {
                     tracing::debug!(local = %self.shared.local.node, peer = %self.node, "connection renewed");
-                    (old, dialled) = (Some(before), *by);
+                    old = Some(before);
+                    dialled = *by;
                 }
             }
         }
@@ -202,7 +203,8 @@ impl Route {
                     Ok(dialled) if dialled.theirs.identity.boot == boot => return Ok(dialled),
                     Ok(_) => return Err(Reason::PeerRestarted),
                     Err(error) => {
-                        let (local, peer) = (self.shared.local.node, self.node);
+                        let local = self.shared.local.node;
+                        let peer = self.node;
                         tracing::debug!(%local, %peer, %error, "connection renewal failed; retrying");
                     }
                 }
@@ -230,7 +232,9 @@ impl Route {
         let attempt = why.map_or_else(|| Attempt::Failed(error.to_string()), Attempt::Refused);
         let is_news = main && !matches!(self.peer.attempt.send_replace(attempt), Attempt::Failed(_));
         let Some(why) = why else {
-            let (local, peer, address) = (self.shared.local.node, self.node, self.peer.address());
+            let local = self.shared.local.node;
+            let peer = self.node;
+            let address = self.peer.address();
             if is_news {
                 tracing::warn!(%local, %peer, address, %error, "cannot connect; retrying");
             } else {
@@ -244,7 +248,8 @@ impl Route {
         };
         // Report once, for the main class. Only the connection limit can reject bulk alone.
         if *refused != Some(why) && (main || why == Refusal::Full) {
-            let (local, peer) = (self.shared.local.node, self.node);
+            let local = self.shared.local.node;
+            let peer = self.node;
             tracing::warn!(
                 %local, %peer, class = ?self.class, address = self.peer.address(), %error,
                 "handshake rejected; retrying after refused_retry"

@@ -155,7 +155,9 @@ impl Quic {
         let first = *resolved.first().ok_or_else(nowhere)?;
         let (sockets, endpoint) = Sockets::bind(first, tls.current().key.secret_der()).map_err(failed)?;
         let local = endpoint.local_addr().map_err(failed)?;
-        let (tls, transport, window) = (tls.clone(), Arc::new(config.transport()), config.window);
+        let tls = tls.clone();
+        let transport = Arc::new(config.transport());
+        let window = config.window;
         let socket = Socket { tls, transport, window, local };
         let server = socket.server().map_err(failed)?;
         endpoint.set_server_config(Some((*server).clone()));
@@ -261,7 +263,8 @@ impl QuicConnector {
             async move { Ok(connecting?.await?) }
         });
         let connection = connection.await?;
-        let (chain, resolved) = (peer_chain(&connection), connection.remote_address());
+        let chain = peer_chain(&connection);
+        let resolved = connection.remote_address();
         // One is allowed, so that it opens at once; the peer sees it with the first byte.
         let (writer, reader) = connection.open_bi().await?;
         let writer = Writer::new(writer, connection, self.socket.window.into());
@@ -335,7 +338,9 @@ impl Acceptor for QuicAcceptor {
             }
             let counted = Unfinished::new(self.unfinished.clone());
             let origin = incoming.remote_address().to_string();
-            let (server, tls, window) = (self.socket.server()?, self.socket.tls.clone(), self.socket.window);
+            let server = self.socket.server()?;
+            let tls = self.socket.tls.clone();
+            let window = self.socket.window;
             return Ok(Accepted::later(origin, async move {
                 let _counted = counted;
                 welcome(incoming, server, tls, window).await

@@ -290,7 +290,9 @@ impl Stream {
         F: Future<Output = io::Result<T>>,
         T: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
-        let (vouches, established, resolved) = (self.vouches.take(), self.established.take(), self.resolved);
+        let vouches = self.vouches.take();
+        let established = self.established.take();
+        let resolved = self.resolved;
         let access = self.access.take();
         if self.signs.is_none() {
             let signs = Activity::new();

@@ -174,7 +174,8 @@ impl Tls {
             Err(TlsError::KeyUsage { missing }) => Some(missing),
             _ => None,
         };
-        let (client_names, connections) = (Identity::of_clients(&names)?, Connections::default());
+        let client_names = Identity::of_clients(&names)?;
+        let connections = Connections::default();
         Ok(Self(Arc::new(Inner {
             names: Some(Box::new(names)),
             client_names,

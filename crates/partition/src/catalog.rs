@@ -202,7 +202,9 @@ impl Catalog {
         self.running =
             (plan.operations().len()..).zip(std::mem::take(&mut self.running).into_values()).collect();
         self.stuck = self.running.keys().copied().collect();
-        (self.carried, self.started, self.progress) = (self.stuck.len(), 0, Progress::of(&self.plan));
+        self.carried = self.stuck.len();
+        self.started = 0;
+        self.progress = Progress::of(&self.plan);
         self.passed.clear();
     }
 
@@ -263,7 +265,8 @@ impl Catalog {
         let mut used =
             BTreeSet::from_iter(self.running.keys().flat_map(|index| operations[*index].partitions()));
         self.waiting().filter(move |index| {
-            let (operation, partitions) = (&operations[*index], operations[*index].partitions());
+            let operation = &operations[*index];
+            let partitions = operations[*index].partitions();
             let is_free = partitions.iter().all(|id| !used.contains(id) && self.map.get(*id).is_some());
             let lacks_room =
                 operation.target().and_then(|to| vacated.get(&to)).is_some_and(|first| first < index);

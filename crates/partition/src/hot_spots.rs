@@ -195,7 +195,8 @@ impl Detector {
         bytes: u64,
         sizes: impl IntoIterator<Item = (K, u64)>,
     ) -> Option<Advice> {
-        let (config, watch) = (&self.config, watch(&mut self.watched, partition));
+        let config = &self.config;
+        let watch = watch(&mut self.watched, partition);
         watch.measure(now, bytes, config);
         if now < watch.silent_until {
             return None;
@@ -260,7 +261,8 @@ impl Watch {
             self.cold_for =
                 extend(self.cold_for, self.load <= config.merge_load && bytes <= config.merge_bytes);
         }
-        (self.window_start, self.requests) = (Some(now), 0);
+        self.window_start = Some(now);
+        self.requests = 0;
         // After a cooldown, only recent requests count.
         if self.hot_for.is_zero() || now.saturating_add(config.sustain) < self.silent_until {
             self.sample.clear();

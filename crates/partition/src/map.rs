@@ -91,7 +91,8 @@ impl PartitionMap {
             };
             let reason = "starts must be positions that ascend from the empty key or slot 0";
             Error::require(valid, "start", format_args!("\"{}\"", given.escape_ascii()), reason)?;
-            let (id, replicas) = (PartitionId::new(id), replica_set(replicas)?);
+            let id = PartitionId::new(id);
+            let replicas = replica_set(replicas)?;
             entries.push(Entry {
                 partition: Partition {
                     cluster: ClusterId::default(),
@@ -188,7 +189,8 @@ impl PartitionMap {
         if end.as_ref().is_some_and(|end| *end <= start) {
             end = Some(Vec::new());
         } else if self.scheme != Scheme::Range {
-            (start, end) = (Vec::new(), None);
+            start = Vec::new();
+            end = None;
         }
         let partitions = self.table.iter_from(&start).map(|entry| &entry.partition);
         partitions.take_while(move |partition| end.as_deref().is_none_or(|end| partition.start() < end))
@@ -393,7 +395,8 @@ impl fmt::Debug for PartitionMap {
 /// Checks that each run of adjacent entries starts and ends at a bound that `fits`.
 fn check_runs(entries: &[Entry], fits: impl Fn(Option<&[u8]>) -> bool) -> Result<(), Error> {
     for run in entries.chunk_by(|left, right| left.partition.end() == Some(right.partition.start())) {
-        let (first, last) = (&run[0].partition, &run[run.len() - 1].partition);
+        let first = &run[0].partition;
+        let last = &run[run.len() - 1].partition;
         for (partition, bound) in [(first.id, Some(first.start())), (last.id, last.end())] {
             if !fits(bound) {
                 return Err(Error::Inconsistent { partition, reason: "it would leave a gap or an overlap" });

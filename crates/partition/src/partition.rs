@@ -253,8 +253,10 @@ impl Partition {
 
     pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, Error> {
         let scheme = Scheme::read(reader)?;
-        let (id, epoch) = (PartitionId::read(reader)?, codec::counter(reader, "epoch")?);
-        let (start, end) = (codec::bytes(reader)?, codec::bytes(reader)?);
+        let id = PartitionId::read(reader)?;
+        let epoch = codec::counter(reader, "epoch")?;
+        let start = codec::bytes(reader)?;
+        let end = codec::bytes(reader)?;
         codec::check(start.is_empty() || scheme.is_boundary(start), "start")?;
         codec::check(end.is_empty() || (scheme.is_boundary(end) && start < end), "end")?;
         let replicas = replica_set(reader.list::<_, Vec<_>>(|reader| reader.u64().map(NodeId::new))?)?;
@@ -300,7 +302,8 @@ impl PartialEq for Partition {
 /// For example, `p2 ["g", "p") on [1, 2, 3] at epoch 4`.
 impl fmt::Display for Partition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (id, start) = (self.id, self.start.escape_ascii());
+        let id = self.id;
+        let start = self.start.escape_ascii();
         match (self.slots(), self.end()) {
             (Some(slots), _) => write!(f, "{id} slots {slots:?}")?,
             (None, Some(end)) => write!(f, "{id} [\"{start}\", \"{}\")", end.escape_ascii())?,

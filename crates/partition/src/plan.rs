@@ -111,7 +111,8 @@ impl Operation {
     }
 
     fn read(reader: &mut Reader<'_>) -> Result<Self, Error> {
-        let (kind, partition) = (reader.u8()?, PartitionId::read(reader)?);
+        let kind = reader.u8()?;
+        let partition = PartitionId::read(reader)?;
         Ok(match kind {
             0 => Self::Move {
                 partition,
@@ -212,8 +213,10 @@ impl Plan {
     ///
     /// [`Error::UnknownPartition`] or [`Error::NotAdjacent`].
     pub fn merge(map: &PartitionMap, left: PartitionId, right: PartitionId) -> Result<Self, Error> {
-        let (stays, moves) = (map.require(left)?, map.require(right)?);
-        let (mut sources, mut targets) = (moves.absent_from(stays), stays.absent_from(moves));
+        let stays = map.require(left)?;
+        let moves = map.require(right)?;
+        let mut sources = moves.absent_from(stays);
+        let mut targets = stays.absent_from(moves);
         let colocate = std::iter::from_fn(|| Operation::transfer(right, sources.next(), targets.next(), 0));
         Self::new(map, colocate.chain([Operation::Merge { left, right }]))
     }

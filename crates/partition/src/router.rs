@@ -219,7 +219,10 @@ impl<S: MapSource> Router<S> {
         F: Future<Output = Result<Result<T, Redirect>, E>>,
     {
         let config = &self.0.config;
-        let (mut backoff, mut refresh, mut redirects, mut foreign) = (None, None, 0_u32, None);
+        let mut backoff = None;
+        let mut refresh = None;
+        let mut redirects = 0_u32;
+        let mut foreign = None;
         let mut tried = Vec::new();
         if self.cache().take_outdated(key) {
             refresh = self.refresh().await.err();
@@ -247,8 +250,8 @@ impl<S: MapSource> Router<S> {
                 Err(redirect) => redirect,
             };
             if let Some(theirs) = self.cache().foreign_cluster(&last) {
-                (foreign, last) =
-                    (Some(CallError::WrongCluster { node: route.node, theirs }), Redirect::Unavailable);
+                foreign = Some(CallError::WrongCluster { node: route.node, theirs });
+                last = Redirect::Unavailable;
             }
             let crowded = self.cache().learn(key, &route, &last);
             redirects = redirects.saturating_add(1);

@@ -72,7 +72,8 @@ async fn clean(database: &Database, publisher: &Publisher<Status, Event>) {
 
 /// Whether the server answers, and all of the pool's connections are in use. That counts as a failure once calls time out.
 async fn is_only_busy(database: &Database) -> bool {
-    let (pool, deadline) = (&database.connections.pool, Instant::now() + CHECK_TIMEOUT);
+    let pool = &database.connections.pool;
+    let deadline = Instant::now() + CHECK_TIMEOUT;
     let options = Options { deadline, may_use_reserve: true, ..database.options(Retry::Never) };
     pool.num_idle() == 0
         && pool.size() >= pool.options().get_max_connections()
@@ -144,7 +145,8 @@ async fn listen(database: &Database, publisher: &Publisher<Status, Event>) {
 
 /// Returns when the connection has ended, has gone silent or leads to a read-only server.
 async fn exchange_notifications(database: &Database, mut listener: PgListener) -> Result<(), BoxError> {
-    let (mut sent, mut pause) = (Instant::now(), NOTIFY_PAUSE_MIN);
+    let mut sent = Instant::now();
+    let mut pause = NOTIFY_PAUSE_MIN;
     loop {
         let unsent = async {
             tokio::time::sleep_until(sent + pause).await;
@@ -155,7 +157,8 @@ async fn exchange_notifications(database: &Database, mut listener: PgListener) -
         tokio::select! {
             biased;
             signals = unsent => {
-                let (schema, start) = (&database.config.schema, Instant::now());
+                let schema = &database.config.schema;
+                let start = Instant::now();
                 let script = String::from_iter(signals.iter().map(|signal| format!("NOTIFY \"{schema}\", '{signal}';")));
                 let script = AssertSqlSafe(script + "SELECT current_setting('transaction_read_only')::boolean");
                 let rows = timeout(PING_INTERVAL, sqlx::raw_sql(script).fetch_all(&mut listener)).await??;

@@ -54,13 +54,15 @@ impl<C: Batched> Batcher<C> {
     }
 
     pub(crate) async fn call(&self, key: C::Key, call: C) -> Result<C::Output, Error> {
-        let (deadline, (reply, mut answer)) =
-            (Instant::now() + self.database.config.timeout, oneshot::channel());
+        let deadline = Instant::now() + self.database.config.timeout;
+        let (reply, mut answer) = oneshot::channel();
         let not_sent = || Error::timed_out(Outcome::NotDone, "behind other calls");
         let number = self.count.fetch_add(1, Ordering::Relaxed);
         let enqueue = {
-            let (database, room, queues, key) =
-                (self.database.clone(), self.room.clone(), self.queues.clone(), key.clone());
+            let database = self.database.clone();
+            let room = self.room.clone();
+            let queues = self.queues.clone();
+            let key = key.clone();
             async move {
                 let permit = timeout_at(deadline, room.acquire_owned()).await.ok()?.ok()?;
                 let mut locked = lock(&queues);

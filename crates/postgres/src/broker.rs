@@ -91,7 +91,8 @@ impl PgBroker {
         config: &GroupConfig,
         update: bool,
     ) -> Result<GroupConfig> {
-        let (group, config) = (group.to_owned(), config.clone());
+        let group = group.to_owned();
+        let config = config.clone();
         self.run(topic, |database, topic| async move {
             catalog::save_group(&database, &topic, &group, &config, update).await
         })
@@ -163,7 +164,8 @@ impl Broker for PgBroker {
 
     async fn consume(&self, topic: &str, group: &str) -> Result<Arc<dyn Session>> {
         let open = session::PgSession::open(self.0.clone(), topic.to_owned(), group.to_owned());
-        let (joined, names) = (&self.0.broker_state().joined, (topic.to_owned(), group.to_owned()));
+        let joined = &self.0.broker_state().joined;
+        let names = (topic.to_owned(), group.to_owned());
         let session = session::in_task(open).await;
         let session =
             session.map_err(|error| if lock(joined).contains(&names) { passing(error) } else { error })?;

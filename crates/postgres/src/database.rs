@@ -95,7 +95,8 @@ aborts!(Error, quorate_messaging::Error, quorate_cqrs::Error);
 impl Database {
     pub(crate) fn new(pool: PgPool, config: Config) -> Self {
         let waiters = Semaphore::new((pool.options().get_max_connections() as usize / 4).max(1));
-        let (connections, signals) = (Connections::new(pool), Signals::default());
+        let connections = Connections::new(pool);
+        let signals = Signals::default();
         Self { connections, config, signals, waiters, has_connected: false.into(), is_closed: false.into() }
     }
 
@@ -206,7 +207,8 @@ impl Database {
         options: Options,
         work: &(impl for<'c> Fn(&'c mut Scope<'c, 'a>) -> BoxFuture<'c, Result<T, Abort<E>>> + Sync),
     ) -> Result<Result<T, E>, Error> {
-        let (deadline, not_done) = (options.deadline, |what| Error::timed_out(Outcome::NotDone, what));
+        let deadline = options.deadline;
+        let not_done = |what| Error::timed_out(Outcome::NotDone, what);
         let _turn = match options.retry == Retry::Politely {
             true => Some(
                 timeout_at(deadline, self.waiters.acquire())

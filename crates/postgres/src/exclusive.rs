@@ -30,7 +30,8 @@ impl Database {
         lock: Lock<'_>,
         work: impl for<'c> Fn(&'c mut Scope<'c, 'a>) -> BoxFuture<'c, Result<T, Abort<E>>> + Sync,
     ) -> Result<T, E> {
-        let (mut options, mut patience) = (self.options(Retry::UnlessLocked), BRIEF_LOCK_TIMEOUT);
+        let mut options = self.options(Retry::UnlessLocked);
+        let mut patience = BRIEF_LOCK_TIMEOUT;
         loop {
             match self.try_transact(options, &work).await {
                 Err(error) if error.is_lock_conflict() && error.outcome() == Outcome::NotDone => {}
@@ -60,7 +61,8 @@ impl Database {
                AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
                AND (virtualtransaction = ANY ($2)) IS NOT FALSE)"
         );
-        let (start, mut holders) = (Instant::now(), None::<Vec<String>>);
+        let start = Instant::now();
+        let mut holders = None::<Vec<String>>;
         while holders.as_ref().is_none_or(|holders| !holders.is_empty()) {
             let left = self.try_transact(Options { deadline, ..self.options(Retry::Always) }, |scope| {
                 let query = self.query(statement).bind(&name).bind(&holders);

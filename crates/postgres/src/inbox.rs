@@ -64,9 +64,11 @@ impl Inbox {
     ///
     /// `Storage`. Repeating the call is safe.
     pub async fn prune(&self, age: Duration) -> Result<u64, Error> {
-        let (database, name) = (self.postgres.database().clone(), self.name.clone());
+        let database = self.postgres.database().clone();
+        let name = self.name.clone();
         in_task(async move {
-            let (mut total, mut next) = (0, Some(Vec::new()));
+            let mut total = 0;
+            let mut next = Some(Vec::new());
             while let Some(after) = &next {
                 let part = database.try_transact(database.options(Retry::IfNotDone), |scope| {
                     let prune = database

@@ -48,7 +48,8 @@ async fn migrate_once(database: &Database) -> Result<(), Error> {
             }
             let lock = "SELECT pg_advisory_xact_lock(hashtext('quorate migrations'), hashtext($1))";
             database.query(lock).bind(&database.config.schema).execute(scope.sql()).await?;
-            let (schema, found) = (&database.config.schema, version(database, scope.sql()).await?);
+            let schema = &database.config.schema;
+            let found = version(database, scope.sql()).await?;
             let (version, revision) = found.unwrap_or_default();
             let mut script = if found.is_none() { format!("CREATE SCHEMA \"{schema}\";") } else { String::new() };
             script += &format!("SET LOCAL search_path = \"{schema}\", pg_temp;");

@@ -61,7 +61,8 @@ impl Postgres {
         let shared = database.clone();
         database::in_task(async move { migrate::migrate(&shared).await }).await?;
         let publisher = Publisher::new(Status::default());
-        let (observer, shared) = (publisher.observer(), database.clone());
+        let observer = publisher.observer();
+        let shared = database.clone();
         let task = Task::spawn(|shutdown| async move {
             let result = tokio::select! {
                 biased;
@@ -71,7 +72,8 @@ impl Postgres {
             shared.connections.close_reserve().await;
             result
         });
-        let (broker, store) = (broker::State::new(&database), store::State::new(&database));
+        let broker = broker::State::new(&database);
+        let store = store::State::new(&database);
         Ok(Self(Arc::new(Shared { database, broker, store, observer, task })))
     }
 

@@ -67,7 +67,9 @@ impl PgStore {
             return database.in_transaction(async { rows.iter().map(&read).collect() }).await;
         }
         in_task(async move {
-            let (database, query, read) = (&*database, &query, &read);
+            let database = &*database;
+            let query = &query;
+            let read = &read;
             let ran = database.transact(Retry::Always, |scope| {
                 Box::pin(
                     async move { query(database).fetch_all(scope.sql()).await?.iter().map(read).collect() },
@@ -103,8 +105,8 @@ impl PgStore {
               ORDER BY aggregate DESC, id DESC, position DESC LIMIT 1), $4)
             ORDER BY expected_version LIMIT $5";
         let is_provisional = self.transaction.is_some() && from >= PROVISIONAL;
-        let (stream, bounds) =
-            (stream.clone(), if is_provisional { [0, from - PROVISIONAL] } else { [from, 0] });
+        let stream = stream.clone();
+        let bounds = if is_provisional { [0, from - PROVISIONAL] } else { [from, 0] };
         let query = move |database: &Database| {
             of_stream(database.query(statement), &stream)
                 .bind(signed(bounds[0]))
@@ -121,7 +123,8 @@ impl Backend for PgStore {
         if self.transaction.is_none() {
             return self.postgres.store_state().0.call((), Append::of(commit)).await?;
         }
-        let (call, calls) = (Append::of(commit), [Append::of(commit)]);
+        let call = Append::of(commit);
+        let calls = [Append::of(commit)];
         let query = move |database: &Database| append::statement(database, &calls, database.channel());
         let results = self.run(query, move |row| call.result(row)).await?;
         results.into_iter().collect::<Result<(), Error>>().map(|()| PROVISIONAL + commit.expected_version())

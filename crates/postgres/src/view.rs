@@ -132,7 +132,9 @@ impl View {
         position: u64,
         timeout: Duration,
     ) -> Result<sqlx::Transaction<'static, sqlx::Postgres>, Error> {
-        let (start, mut pause, mut patience) = (Instant::now(), PAUSE_MIN, HANDOVER_MIN);
+        let start = Instant::now();
+        let mut pause = PAUSE_MIN;
+        let mut patience = HANDOVER_MIN;
         loop {
             let view = self.clone();
             let (reached, snapshot) = in_task(async move { view.snapshot(patience).await }).await?;

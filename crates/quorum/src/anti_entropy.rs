@@ -180,12 +180,15 @@ impl AntiEntropy {
             return;
         }
         let Some(every) = cx.config.anti_entropy.map(|config| config.every) else { return };
-        let (this, suspected) = (cx.config.node, &cx.suspected);
+        let this = cx.config.node;
+        let suspected = &cx.suspected;
         let peers = |set: &[NodeId]| -> Vec<NodeId> {
             set.iter().copied().filter(|node| *node != this && !suspected.contains(node)).collect()
         };
         let pairs = self.summaries.keys().flat_map(|set| peers(set).into_iter().map(move |peer| (set, peer)));
-        let (mut count, mut first, mut following) = (0_u32, None, None);
+        let mut count = 0_u32;
+        let mut first = None;
+        let mut following = None;
         for pair in pairs {
             count += 1;
             first = first.or(Some(pair));
@@ -212,7 +215,8 @@ fn item(secret: Secret, key: &Key, version: u128) -> Item {
 /// The number of coded symbols per summary, so that all possible summaries fit in `bytes`.
 fn symbols(bytes: usize, members: usize, replicas: usize) -> usize {
     // The number of replica sets that contain this node.
-    let (others, chosen) = (members.saturating_sub(1) as u64, replicas.min(members).saturating_sub(1) as u64);
+    let others = members.saturating_sub(1) as u64;
+    let chosen = replicas.min(members).saturating_sub(1) as u64;
     let sets = (0..chosen).fold(1_u64, |sets, at| sets.saturating_mul(others - at) / (at + 1));
     (bytes as u64 / SYMBOL_BYTES / sets.max(1)).min(Summary::<Key>::SYMBOLS as u64) as usize
 }

@@ -184,7 +184,8 @@ impl Ctx {
 
     /// Sends on the bulk lane once batch `sequence` and the epoch are durable, unless the epoch changes first.
     pub(super) fn send_when_durable(&mut self, sequence: u64, to: NodeId, payload: impl Into<Payload>) {
-        let (sequence, payload) = (sequence.max(self.outbox.fence), payload.into());
+        let sequence = sequence.max(self.outbox.fence);
+        let payload = payload.into();
         if self.outbox.is_durable(sequence) {
             self.send(to, payload, Urgency::Bulk);
         } else {

@@ -302,7 +302,8 @@ impl Coordinator {
     }
 
     fn await_reservation(&mut self, mut pending: Box<Pending>) {
-        (pending.wants_number, pending.phase) = (true, Phase::Waiting);
+        pending.wants_number = true;
+        pending.phase = Phase::Waiting;
         self.put(pending);
     }
 

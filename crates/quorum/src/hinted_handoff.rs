@@ -140,7 +140,8 @@ impl HintedHandoff {
 
     /// Handles a reply to a replay or a partial write. Returns the response time of the latter.
     pub(super) fn answered(&mut self, cx: &mut Ctx, reply: Reply, answer: &Answer) -> Option<Duration> {
-        let (from, number) = (reply.from, reply.call.operation);
+        let from = reply.from;
+        let number = reply.call.operation;
         if let Some(replay) = self.replays.get_mut(&number) {
             let delivered = match answer {
                 Answer::Done => Delivery::Done,

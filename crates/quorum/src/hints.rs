@@ -127,7 +127,9 @@ impl Shelf {
         for KeptHint { owner, index, bytes } in log.recover()? {
             let row = rows.entry(owner).or_default();
             if row.hints.is_empty() {
-                (row.first, row.fresh, row.trimmed) = (index, index, index);
+                row.first = index;
+                row.fresh = index;
+                row.trimmed = index;
             }
             // An unreadable hint is dropped when it is due.
             let before = row.hints.back().map_or(Time::ZERO, |hint| hint.at);
@@ -215,7 +217,9 @@ impl Shelf {
         self.next = self.next.max(index + 1);
         let row = self.rows.entry(owner).or_default();
         if row.hints.is_empty() {
-            (row.first, row.fresh, row.trimmed) = (index, index, index);
+            row.first = index;
+            row.fresh = index;
+            row.trimmed = index;
         }
         row.push(wall, bytes.len() as u64);
         Ok(true)

@@ -103,7 +103,8 @@ impl Layout {
 /// Hashes the replicas of sample keys: the current ones, then those and the joining ones.
 fn placements(config: &Config, view: &View, next_replicas: u8, keyspace: KeyspaceId) -> [u64; 2] {
     let sample = || {
-        let (mut current, mut joint) = (Vec::new(), Vec::new());
+        let mut current = Vec::new();
+        let mut joint = Vec::new();
         for sample in 1..=SAMPLES {
             let key = format!("{:032x}", sample.wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835));
             let owners = view.owners(&*config.strategy, &Key::new(keyspace, key), next_replicas);

@@ -90,7 +90,8 @@ impl Membership {
         from: NodeId,
         witness: Witness,
     ) -> Option<PlannedView> {
-        let (view, current) = (&value.view, &cx.view);
+        let view = &value.view;
+        let current = &cx.view;
         if view.epoch == current.epoch {
             // A view from the configuration lacks its plan.
             return (value.plan.is_some() && cx.plan.is_none()).then_some(value);
@@ -190,7 +191,8 @@ impl Membership {
         self.caught_up.clear();
         let planned_replicas = cx.next_replicas();
         let old = std::mem::replace(&mut cx.view, view);
-        (cx.plan, cx.epoch.view) = (plan, cx.view.epoch);
+        cx.plan = plan;
+        cx.epoch.view = cx.view.epoch;
         cx.config.strategy.prepare(&cx.view.members, cx.view.next.as_deref());
         cx.layout.update(&cx.config, &cx.view, cx.next_replicas());
         cx.suspected.retain(|node| cx.view.member(*node).is_some());
@@ -236,7 +238,8 @@ impl Membership {
         };
         let is_verified = roster.stores.iter().any(is_shared);
         if is_verified {
-            (waiting.provenance, waiting.poll_at) = (Provenance::Verified, cx.now);
+            waiting.provenance = Provenance::Verified;
+            waiting.poll_at = cx.now;
         } else if std::mem::replace(&mut waiting.provenance, Provenance::Doubted) == Provenance::Unverified {
             cx.refuse(from, "the view appears to be from another cluster; check the peer addresses");
         }

@@ -338,7 +338,8 @@ impl Core for Node {
     }
 
     fn fingerprint(&self) -> u64 {
-        let (cx, mut hasher) = (&self.cx, Fingerprint::default());
+        let cx = &self.cx;
+        let mut hasher = Fingerprint::default();
         (cx.store, cx.view.epoch, cx.epoch, cx.standing, &cx.suspected).hash(&mut hasher);
         (cx.ordinals.last(), &self.replica, &self.coordinator).hash(&mut hasher);
         hasher.finish()

@@ -372,12 +372,16 @@ impl Peers {
             Some(wall) => cx.peer_clocks.insert(from, (cx.now, wall)),
             None => cx.peer_clocks.remove(&from),
         };
-        (link.epoch, link.version, link.has_forsaken) = (epoch, theirs.version, theirs.has_forsaken);
+        link.epoch = epoch;
+        link.version = theirs.version;
+        link.has_forsaken = theirs.has_forsaken;
         link.is_related = !theirs.stores.is_empty() && (!ours.stores.is_empty() || ours.is_configured());
         if conflict == Some("cluster") && theirs.registered.is_some_and(|(_, store)| store != cx.store) {
             self.claim = Some((from, cx.now));
         }
-        (link.alias, link.sent, link.acknowledged) = (None, 0, 0);
+        link.alias = None;
+        link.sent = 0;
+        link.acknowledged = 0;
         let asks = link.state == State::Unknown;
         let is_news = std::mem::replace(&mut link.mismatch, mismatch) != mismatch;
         if let Some(field) = mismatch.filter(|_| is_news) {

@@ -190,7 +190,9 @@ impl Run {
         if std::mem::replace(&mut self.epoch, cx.epoch) != cx.epoch {
             // What was reported before a change began concerns an earlier one.
             self.lost.retain(|_| cx.view.next.is_none());
-            (self.token, self.reports, self.progressed) = (cx.rng.next_u64(), BTreeMap::new(), cx.now);
+            self.token = cx.rng.next_u64();
+            self.reports = BTreeMap::new();
+            self.progressed = cx.now;
         }
         let mut nodes = BTreeSet::from_iter(cx.view.nodes());
         let step = match procedure {

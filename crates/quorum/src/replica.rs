@@ -218,7 +218,8 @@ impl Replica {
             Entry::Occupied(mut slot) => match slot.get_mut() {
                 Slot::Loading(.., later) => later.push(job),
                 Slot::Held(held) => {
-                    let (mut held, key) = (std::mem::take(held), slot.key().clone());
+                    let mut held = std::mem::take(held);
+                    let key = slot.key().clone();
                     self.run(cx, observer, &key, &mut held, job);
                     self.slots.insert(key, Slot::Held(held));
                 }

@@ -384,7 +384,8 @@ impl Dependencies {
             if entries.last().is_some_and(|last| last.key >= key) {
                 return Err(WireError::Field("order of dependencies"));
             }
-            let (when, flags) = (reader.u32()?, reader.u8()?);
+            let when = reader.u32()?;
+            let flags = reader.u8()?;
             let version = match flags & !1 {
                 0 => VersionOf::Stamp(Stamp {
                     hybrid: HybridStamp::from_u64(reader.u64()?),

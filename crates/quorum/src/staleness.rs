@@ -56,14 +56,18 @@ impl AnswerTimes {
     /// "Probabilistically Bounded Staleness for Practical Partial Quorums", section 5.1). This takes about 1 ms. The
     /// model ignores replica failures and repair.
     pub fn staleness(&self, n: u8, r: u8, w: u8, after: Duration) -> Option<f64> {
-        let (n, r, w) = (usize::from(n), usize::from(r), usize::from(w));
+        let n = usize::from(n);
+        let r = usize::from(r);
+        let w = usize::from(w);
         let least = self.reads.latest.len().min(self.writes.latest.len());
         if least < SAMPLES_LEAST || r == 0 || w == 0 || r.max(w) > n {
             return None;
         }
         let after = after.as_micros() as f64;
         let mut rng = Rng::from_seed(0x5b5);
-        let (mut reached, mut acked, mut asked) = (vec![0.0; n], vec![0.0; n], vec![(0.0, 0); n]);
+        let mut reached = vec![0.0; n];
+        let mut acked = vec![0.0; n];
+        let mut asked = vec![(0.0, 0); n];
         let mut stale = 0_u32;
         for _ in 0..ROUNDS {
             for owner in 0..n {

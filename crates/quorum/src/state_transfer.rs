@@ -104,7 +104,8 @@ impl StateTransfer {
 
     /// Drops the active transfer, and starts another if the node lacks keys that are assigned to it.
     pub(super) fn restart(&mut self, cx: &mut Ctx, mode: Mode) {
-        (self.active, self.merges.refresh_at) = (None, refresh_time(cx));
+        self.active = None;
+        self.merges.refresh_at = refresh_time(cx);
         let this = cx.config.node;
         let is_lost = cx.is_member() && !cx.standing.is_full;
         let joins = cx.view.next.iter().flatten().any(|member| member.node == this);
@@ -171,7 +172,8 @@ impl StateTransfer {
         let Some(transfer) = self.active.as_mut().filter(|transfer| transfer.is_bootstrap) else { return };
         // Only the first confirmation wakes the transfer, or two nodes would ask each other without a pause.
         if let Some(cursor) = transfer.sources.get_mut(&by).filter(|cursor| !cursor.is_done()) {
-            (cursor.is_at_end, transfer.pull_at) = (true, cx.now);
+            cursor.is_at_end = true;
+            transfer.pull_at = cx.now;
         }
     }
 
@@ -270,7 +272,8 @@ impl StateTransfer {
 
 /// This node's zone and the fewest replicas of a `LOCAL_QUORUM` there, if it can have more than one.
 fn local_replicas(cx: &Ctx) -> Option<(Zone, usize)> {
-    let (zone, members) = (cx.view.member(cx.config.node)?.zone, &cx.view.members);
+    let zone = cx.view.member(cx.config.node)?.zone;
+    let members = &cx.view.members;
     let zones = members.iter().map(|member| member.zone).collect::<BTreeSet<_>>().len();
     let neighbours = members.iter().filter(|member| member.zone == zone).count();
     let replicas = usize::from(cx.view.replicas);

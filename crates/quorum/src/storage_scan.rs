@@ -182,7 +182,8 @@ impl StorageScan {
         let mut touched = std::mem::take(&mut self.touched);
         let erases_replica = cx.standing.leftovers == Leftovers::Everything && cx.is_member();
         if erases_replica && !page.records.is_empty() && self.erasure != Erasure::Allowed {
-            (self.from, self.erasure) = (Some(from), Erasure::Blocked);
+            self.from = Some(from);
+            self.erasure = Erasure::Blocked;
             return Step::Blocked;
         }
         let (next, resume_at) = next_page(cx, from.keyspace, &page);

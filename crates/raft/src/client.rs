@@ -188,7 +188,8 @@ impl<S: Service> Client<S> {
         command: S::Command,
         is_urgent: bool,
     ) -> Result<S::Response, ClientError> {
-        let (command, attempts) = (encode::<S>(command)?, self.link().attempts());
+        let command = encode::<S>(command)?;
+        let attempts = self.link().attempts();
         let _place = if is_urgent { None } else { Some(attempts.acquire(&self.link().calls).await?) };
         self.response(self.sessions.propose(session, command, is_urgent, attempts).await?)
     }

@@ -166,7 +166,8 @@ pub struct Engine {
 impl Engine {
     /// The node's current status.
     pub fn status(&self) -> Status {
-        let (state, log) = (&self.state, &self.state.log);
+        let state = &self.state;
+        let log = &self.state.log;
         let committed = log.committed_configuration();
         Status {
             node: state.node(),
@@ -331,7 +332,8 @@ impl Engine {
             let pulse = self.sleep_if_idle();
             self.replication.heartbeat_due(&mut self.state, pulse);
         }
-        let (state, download) = (&mut self.state, self.snapshots.download_progress());
+        let state = &mut self.state;
+        let download = self.snapshots.download_progress();
         self.proposals.check_deadline(state, |state| {
             self.verification.is_starting() || self.readiness.is_catching_up(state, download)
         });
@@ -420,7 +422,9 @@ impl Core for Engine {
     }
 
     fn fingerprint(&self) -> u64 {
-        let (state, hard, mut hasher) = (&self.state, self.state.hard(), Fingerprint::default());
+        let state = &self.state;
+        let hard = self.state.hard();
+        let mut hasher = Fingerprint::default();
         (hard.term, hard.vote, hard.standing, &hard.stores).hash(&mut hasher);
         (state.role(), state.leader(), state.log.commit(), self.applying.applied()).hash(&mut hasher);
         self.election.hash(state, &mut hasher);

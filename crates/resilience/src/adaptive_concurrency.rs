@@ -155,7 +155,8 @@ impl<L: LimitLaw> AdaptiveLimiter<L> {
         let mut lost = Lost::default();
         loop {
             let word = self.word.load(Ordering::Relaxed);
-            let (in_flight, limit) = (word as u32, (word >> LIMIT_SHIFT) as u32);
+            let in_flight = word as u32;
+            let limit = (word >> LIMIT_SHIFT) as u32;
             let room = if share == Rate::ALL {
                 limit
             } else {

@@ -186,8 +186,8 @@ impl Admission {
     fn chance(&self, asked: u64, accepted: u64) -> u64 {
         // What is above `accepted * up / down` is refused.
         let excess = |up: u64, down: u64| {
-            let (asked, covered) =
-                (u128::from(asked) * u128::from(down), u128::from(accepted) * u128::from(up));
+            let asked = u128::from(asked) * u128::from(down);
+            let covered = u128::from(accepted) * u128::from(up);
             let parts = asked.saturating_sub(covered) * u128::from(ONE);
             (parts / (asked + u128::from(down))) as u64
         };
@@ -212,7 +212,8 @@ const DRAW: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// Fixed-point root by integer bisection, so that all platforms agree.
 fn root(part: u64, degree: u8) -> u64 {
-    let (mut low, mut high) = (0, ONE);
+    let mut low = 0;
+    let mut high = ONE;
     while degree > 1 && low < high {
         let middle = (low + high).div_ceil(2);
         let power = (1..degree)

@@ -212,7 +212,8 @@ impl Health {
         let told = self.time.read(now) + checks.timeout;
         let (_, node) = self.asks.first().copied().filter(|(at, _)| *at <= now)?;
         self.questions += 1;
-        let (number, deadline) = (self.questions, now + checks.timeout);
+        let number = self.questions;
+        let deadline = now + checks.timeout;
         let less = self.rng.duration(Duration::ZERO..checks.every / 10);
         self.change(node, |endpoint| {
             endpoint.open = Some((number, deadline));
@@ -272,7 +273,8 @@ impl Health {
         if self.endpoints.is_empty() {
             return None;
         }
-        let (ask, due) = (self.asks.first(), self.dues.first());
+        let ask = self.asks.first();
+        let due = self.dues.first();
         let slow =
             (self.time.newest() < self.slow_until).then(|| (self.stepped + self.step()).min(self.slow_until));
         let first =
@@ -336,7 +338,8 @@ impl Health {
     /// Modifies an endpoint and updates the indexes.
     fn change(&mut self, node: NodeId, change: impl FnOnce(&mut Endpoint)) {
         let Some(endpoint) = self.endpoints.get_mut(&node) else { return };
-        let (was_ejected, before) = (endpoint.ejected_until.is_some(), endpoint.standing);
+        let was_ejected = endpoint.ejected_until.is_some();
+        let before = endpoint.standing;
         change(endpoint);
         let is_ejected = endpoint.ejected_until.is_some();
         self.has_news |= was_ejected != is_ejected || before != endpoint.standing;

@@ -89,7 +89,8 @@ mod tests {
     proptest! {
         #[test]
         fn a_heap_has_the_least_of_a_map(steps in prop::collection::vec((0_u32..20, 0_u8..50, any::<bool>()), 1..300)) {
-            let (mut heap, mut map) = (Heap::new(), BTreeMap::new());
+            let mut heap = Heap::new();
+            let mut map = BTreeMap::new();
             for (name, key, put) in steps {
                 if put {
                     heap.set(name, key);

@@ -88,7 +88,8 @@ impl<T> Lists<T> {
     pub(crate) fn remove(&mut self, list: &mut List, name: u32) -> Option<T> {
         let node = self.nodes.get_mut(name as usize)?;
         let item = node.item.take()?;
-        let (before, after) = (node.before, std::mem::replace(&mut node.after, self.free));
+        let before = node.before;
+        let after = std::mem::replace(&mut node.after, self.free);
         self.free = name;
         match before {
             NONE => list.head = after,
@@ -111,10 +112,12 @@ mod tests {
     proptest! {
         #[test]
         fn lists_are_what_vectors_are(steps in prop::collection::vec((0_usize..3, 0_usize..4, any::<u8>()), 1..200)) {
-            let (mut lists, mut all) = (Lists::new(), [List::EMPTY, List::EMPTY, List::EMPTY]);
+            let mut lists = Lists::new();
+            let mut all = [List::EMPTY, List::EMPTY, List::EMPTY];
             let mut vectors: [Vec<(u32, u8)>; 3] = Default::default();
             for (at, what, value) in steps {
-                let (list, vector) = (&mut all[at], &mut vectors[at]);
+                let list = &mut all[at];
+                let vector = &mut vectors[at];
                 match what {
                     0 | 1 => vector.push((lists.push(list, value), value)),
                     _ if vector.is_empty() => prop_assert!(list.is_empty()),

@@ -253,7 +253,8 @@ impl<T> ShedQueue<T> {
     }
 
     fn take(&mut self, entry: Option<u32>) -> Option<Entry<T>> {
-        let (name, level) = (entry?, self.entries.get(entry?)?.level);
+        let name = entry?;
+        let level = self.entries.get(entry?)?.level;
         self.len -= 1;
         self.entries.remove(&mut self.levels[level], name)
     }

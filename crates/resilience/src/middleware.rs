@@ -137,7 +137,9 @@ impl<S, C, J: Clone, X: Clone> Layer<S> for PipelineLayer<C, J, X> {
     type Service = PipelineService<S, C, J, X>;
 
     fn layer(&self, inner: S) -> Self::Service {
-        let (pipeline, judge, context) = (self.pipeline.clone(), self.judge.clone(), self.context.clone());
+        let pipeline = self.pipeline.clone();
+        let judge = self.judge.clone();
+        let context = self.context.clone();
         PipelineService { inner, pipeline, judge, context }
     }
 }
@@ -204,7 +206,9 @@ where
 
 impl<S: Clone, C, J: Clone, X: Clone> Clone for PipelineService<S, C, J, X> {
     fn clone(&self) -> Self {
-        let (pipeline, judge, context) = (self.pipeline.clone(), self.judge.clone(), self.context.clone());
+        let pipeline = self.pipeline.clone();
+        let judge = self.judge.clone();
+        let context = self.context.clone();
         Self { inner: self.inner.clone(), pipeline, judge, context }
     }
 }

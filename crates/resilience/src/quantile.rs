@@ -136,7 +136,8 @@ impl Quantile {
 
     /// The current span. The first thread to reach it clears its histogram; concurrent samples may be lost.
     fn advance(&self, moment: u64) -> u64 {
-        let (latest, span) = (self.latest.load(Ordering::Relaxed), moment / self.span);
+        let latest = self.latest.load(Ordering::Relaxed);
+        let span = moment / self.span;
         if span <= latest {
             return latest;
         }
@@ -198,7 +199,8 @@ fn bucket_of(took: Duration) -> usize {
 
 /// The longest duration of a bucket, in nanoseconds.
 fn upper_edge(bucket: usize) -> u64 {
-    let (octave, part) = (bucket as u64 / PARTS, bucket as u64 % PARTS);
+    let octave = bucket as u64 / PARTS;
+    let part = bucket as u64 % PARTS;
     let micros = if octave == 0 { part + 1 } else { (PARTS + part + 1) << (octave - 1) };
     micros * 1_000
 }

@@ -10,7 +10,8 @@ pub(crate) fn negative_log2(fraction: u64) -> u64 {
     let mantissa = (fraction << zeros) & (u64::MAX >> 1);
     let step = (mantissa >> 53) as usize;
     let within = mantissa & ((1 << 53) - 1);
-    let (low, high) = (LOG2[step], LOG2[step + 1]);
+    let low = LOG2[step];
+    let high = LOG2[step + 1];
     let log2 = low + ((u128::from(high - low) * u128::from(within)) >> 53) as u64;
     (u64::from(zeros + 1) << 48) - log2
 }

@@ -103,7 +103,8 @@ pub fn jump(mut key: u64, buckets: u32) -> u32 {
 /// `floor(from * (2³¹ / divisor))` as doubles compute it, rounding twice. `from` and `divisor` are 1 to 2³².
 fn leap(from: u64, divisor: u64) -> u64 {
     let exact = from << 31;
-    let (floor, rest) = (exact / divisor, exact % divisor);
+    let floor = exact / divisor;
+    let rest = exact % divisor;
     // The two roundings have a relative error below 2⁻⁵², which is under 2⁻²⁰ for a result below 2³². So they can
     // change the integer part only if the fraction is that close to an integer. A larger result is beyond every bucket
     // either way.
@@ -145,7 +146,8 @@ mod tests {
 
     /// The paper's figure 1, in its own floating point.
     fn paper(mut key: u64, buckets: u32) -> u32 {
-        let (mut bucket, mut next) = (-1i64, 0i64);
+        let mut bucket = -1i64;
+        let mut next = 0i64;
         while next < i64::from(buckets) {
             bucket = next;
             key = key.wrapping_mul(FACTOR).wrapping_add(1);
@@ -158,7 +160,8 @@ mod tests {
     fn integers_follow_the_doubles_of_the_paper() {
         let mut rng = quorate_core::Rng::from_seed(6);
         for _ in 0..50_000 {
-            let (key, buckets) = (rng.next_u64(), rng.range(1..1 << 24) as u32);
+            let key = rng.next_u64();
+            let buckets = rng.range(1..1 << 24) as u32;
             assert_eq!(jump(key, buckets), paper(key, buckets), "{key} over {buckets}");
         }
     }

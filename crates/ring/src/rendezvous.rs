@@ -305,7 +305,9 @@ impl Chunk {
     #[inline(always)]
     fn best_within<const VECTORS: usize>(&self, parts: Parts) -> Option<usize> {
         let splat = |part: u16| i16x16::splat(part as i16);
-        let (add, by_first, by_second) = (splat(parts.add), splat(parts.first), splat(parts.second));
+        let add = splat(parts.add);
+        let by_first = splat(parts.first);
+        let by_second = splat(parts.second);
         let mut scores = [i16x16::splat(0); VECTORS];
         for (at, scores) in scores.iter_mut().enumerate() {
             // These are the upper bits of sixteen nodes' scores.

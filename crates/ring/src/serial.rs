@@ -29,7 +29,8 @@ impl<N> Stored<N> {
     fn check_size(&self) -> Result<(), Error> {
         let per_weight = u64::from(self.config.points_per_weight);
         let points = self.nodes.iter().map(|member| u64::from(member.weight) * per_weight);
-        let (points, max) = (points.fold(0, u64::saturating_add), Ring::DECODED_POINTS_MAX);
+        let points = points.fold(0, u64::saturating_add);
+        let max = Ring::DECODED_POINTS_MAX;
         if points > max { Err(Error::TooManyPoints { points, max }) } else { Ok(()) }
     }
 }

@@ -70,7 +70,8 @@ pub struct ClientConfig {
 
 impl Default for ClientConfig {
     fn default() -> Self {
-        let (timeout, attempt_timeout) = (Duration::from_secs(15), Duration::from_secs(3));
+        let timeout = Duration::from_secs(15);
+        let attempt_timeout = Duration::from_secs(3);
         Self { timeout, attempt_timeout, commands_max: 256, simulation_seed: None }
     }
 }
@@ -245,7 +246,8 @@ impl Shared {
     }
 
     async fn describe(&self, metadata: &Metadata) -> Status {
-        let (mut status, peers) = (Status::of(metadata), &self.nodes.peers);
+        let mut status = Status::of(metadata);
+        let peers = &self.nodes.peers;
         let report = async |node: NodeId| {
             (node, peers.call::<Reports>(node, &Request::Report).await.unwrap_or_default().led)
         };
@@ -420,9 +422,11 @@ impl Shared {
 
     fn route(&self, Whole { map, nodes }: Whole) -> Result<Router<Nodes>, Error> {
         self.nodes.learn(&nodes);
-        let (mut config, limit) = (router::Config::default(), self.nodes.peers.timeout);
-        (config.seed, config.refresh_timeout, config.avoid_for) =
-            (lock(&self.sessions).1.next_u64(), limit / 3, limit);
+        let mut config = router::Config::default();
+        let limit = self.nodes.peers.timeout;
+        config.seed = lock(&self.sessions).1.next_u64();
+        config.refresh_timeout = limit / 3;
+        config.avoid_for = limit;
         config.backoff_max = self.pause();
         config.backoff_min = config.backoff_min.min(config.backoff_max);
         Router::new(map, self.nodes.clone(), config).map_err(|error| Error::Rejected(error.to_string()))

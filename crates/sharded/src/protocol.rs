@@ -321,7 +321,10 @@ impl Peers {
     ) -> Result<Served, CallError> {
         let is_known = version == 0 || lock(&self.committed).get(&node) >= Some(&version);
         if let (Request::Call { target, key, ticket: Some(ticket), body }, false) = (call, is_known) {
-            let (target, key, ticket, body) = (*target, key.clone(), *ticket, body.clone());
+            let target = *target;
+            let key = key.clone();
+            let ticket = *ticket;
+            let body = body.clone();
             match self.call(node, &Request::VersionedCall { version, target, key, ticket, body }).await {
                 Err(error) if error.is_unreadable => {}
                 answer => return answer,

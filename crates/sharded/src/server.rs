@@ -186,7 +186,8 @@ fn start(
 ) -> BoxFuture<'static, Result<Started, StartError>> {
     Box::pin(async move {
         config.check()?;
-        let (id, theirs) = (config.raft.node, transport.local().node);
+        let id = config.raft.node;
+        let theirs = transport.local().node;
         InvalidConfig::require(
             id == theirs,
             "raft.node",
@@ -200,7 +201,8 @@ fn start(
         let first_replicas = Vec::from_iter(stored.iter().copied().filter(|id| *id != METADATA_REPLICA));
         let mut launcher =
             Launcher { node: id, groups: TransportGroups::new(transport.clone())?, store, rng: rng.fork() };
-        let (mut raft, machine) = (config.of_metadata(), Machine::new(Metadata::default(), |_| {}));
+        let mut raft = config.of_metadata();
+        let machine = Machine::new(Metadata::default(), |_| {});
         raft.seed.iter_mut().for_each(|seed| seed.may_bootstrap &= first_replicas.is_empty());
         let metadata =
             launcher.prepare(raft, METADATA_REPLICA).start(machine).await.inspect_err(|error| {

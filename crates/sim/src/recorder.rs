@@ -143,12 +143,14 @@ impl<I: Display + Clone, O: Display + Clone> Recorder<I, O> {
             Verdict::Violated(found) => {
                 let minimal = check::minimal(model, history, &found, MINIMAL_EFFORT);
                 let told = |id: usize| told(&history.operations()[id]);
-                let (key, lines) = (&found.key, minimal.lines(told).join("; "));
+                let key = &found.key;
+                let lines = minimal.lines(told).join("; ");
                 let detail =
                     format!("no valid operation order for key {key} ({}): {lines}", history.counts());
                 let violation = Violation::new("history is linearizable", detail);
                 let blamed = minimal.operations.last().copied().unwrap_or(found.blocked);
-                let ([invoked, returned], operation) = (inner.positions[blamed], trace::cut(told(blamed)));
+                let [invoked, returned] = inner.positions[blamed];
+                let operation = trace::cut(told(blamed));
                 // An operation that was recorded on another thread has no position.
                 if returned > 0 {
                     trace.blame(Blame { violation: violation.clone(), operation, invoked, returned });

@@ -247,7 +247,8 @@ impl Seeds {
     /// Runs a seed again and compares the traces.
     fn replays(&self, scenario: &Scenario<'_>, seed: u64, first: &Trace) -> Result<(), Violation> {
         let again = self.once(scenario, seed, 0, &self.reduction);
-        let (hash, events) = (again.run.trace.hash(), again.run.trace.events());
+        let hash = again.run.trace.hash();
+        let events = again.run.trace.events();
         if hash == first.hash() {
             return Ok(());
         }

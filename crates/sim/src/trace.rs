@@ -137,7 +137,8 @@ impl Trace {
     /// Records the start of fault injection, and any enabled fault that is unsupported.
     pub(crate) fn note_unleashed(&self, ignored: Option<String>) {
         let mut inner = self.0.borrow_mut();
-        (inner.unleashed, inner.demanded) = (true, false);
+        inner.unleashed = true;
+        inner.demanded = false;
         inner.ignored = inner.ignored.take().or(ignored);
     }
 
@@ -203,7 +204,8 @@ impl Trace {
 
     /// Formats the first kept records that differ between two traces, or returns `None` if they are equal.
     pub(crate) fn first_difference(&self, other: &Self) -> Option<[String; 2]> {
-        let (ours, theirs) = (&self.0.borrow().records, &other.0.borrow().records);
+        let ours = &self.0.borrow().records;
+        let theirs = &other.0.borrow().records;
         let at = (0..ours.len().max(theirs.len())).find(|at| ours.get(*at) != theirs.get(*at))?;
         Some(
             [ours, theirs]

@@ -90,7 +90,9 @@ impl Election {
         self.supersede(cx);
         if let Role::Candidate(candidacy) = &mut cx.role {
             // The epoch that has begun serves this request too.
-            (candidacy.request, candidacy.deadline, candidacy.needed) = (Some(id), deadline, needed);
+            candidacy.request = Some(id);
+            candidacy.deadline = deadline;
+            candidacy.needed = needed;
         } else if needed == 0 {
             return Some(self.candidacy(cx, Some(id), deadline, needed));
         } else {
@@ -148,8 +150,10 @@ impl Election {
 
     fn begin_pre_vote(&mut self, cx: &Ctx, request: Option<RequestId>, deadline: Time) {
         self.last_call += 1;
-        let (until, call) = (cx.now + (deadline - cx.now) / 2, self.last_call);
-        let (began, replies) = (cx.moment(), BTreeMap::new());
+        let until = cx.now + (deadline - cx.now) / 2;
+        let call = self.last_call;
+        let began = cx.moment();
+        let replies = BTreeMap::new();
         self.pre_vote =
             Some(PreVote { request, deadline, until, call, ask_at: cx.now, replies, began, target: None });
     }
@@ -199,7 +203,8 @@ impl Election {
     pub(crate) fn on_position(&mut self, cx: &Ctx, from: NodeId, call: u64, position: Position) {
         let Some(pre_vote) = self.pre_vote.as_mut().filter(|pre_vote| pre_vote.call == call) else { return };
         if position.is_led && !cx.is_restored_leader() && pre_vote.request.is_none() {
-            (self.pre_vote, self.timeout) = (None, None);
+            self.pre_vote = None;
+            self.timeout = None;
         } else {
             pre_vote.replies.insert(from, (cx.now, position));
             if position.is_led && cx.other_leader() == Some(from) {
@@ -240,7 +245,8 @@ impl Election {
         let is_empty = !cx.state.is_trusted && cx.log.last() == Mark::ZERO;
         let may_join = !cx.has_log() || is_rebuild && (is_empty || cx.group.restore == Some(Restore::Backup));
         if may_join {
-            (self.has_joined_rebuild, cx.state.history) = (cx.has_log(), history);
+            self.has_joined_rebuild = cx.has_log();
+            cx.state.history = history;
             cx.write_epoch_state();
         }
         may_join
@@ -248,7 +254,9 @@ impl Election {
 
     /// Becomes the candidate of the epoch that has just begun.
     pub(crate) fn stand(&mut self, cx: &mut Ctx, candidacy: Candidacy) {
-        (self.claim_at, self.timeout, cx.role) = (cx.now, None, Role::Candidate(candidacy));
+        self.claim_at = cx.now;
+        self.timeout = None;
+        cx.role = Role::Candidate(candidacy);
     }
 
     /// Ends a candidacy at its deadline.
@@ -308,7 +316,8 @@ impl PreVote {
         if self.request.is_none() || cx.other_leader().is_none() || !(is_far || is_outdated) {
             return Ok(());
         }
-        let (began, timeout) = (self.began.time, cx.config.election_timeout());
+        let began = self.began.time;
+        let timeout = cx.config.election_timeout();
         let silent_at = match puller.reported() {
             Some(reported) if reported >= self.began => {
                 self.until =

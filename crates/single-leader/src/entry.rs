@@ -101,7 +101,8 @@ pub(crate) fn decode(entry: &Bytes) -> Result<(Epoch, Vec<Change>), WireError> {
     let count = reader.count(8)?;
     let mut changes = Vec::with_capacity(count);
     for _ in 0..count {
-        let (key, value) = (reader.length()?, reader.optional_length()?);
+        let key = reader.length()?;
+        let value = reader.optional_length()?;
         if key > quorate_storage::Key::BYTES_MAX {
             return Err(WireError::Field("key"));
         }

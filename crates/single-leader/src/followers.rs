@@ -130,7 +130,8 @@ impl Followers {
         if !is_new || cx.config.replicas() == 0 {
             return self.confirmed(cx);
         }
-        let (mut confirmed, mut since) = (cx.moment(), Moment::default());
+        let mut confirmed = cx.moment();
+        let mut since = Moment::default();
         for other in cx.config.members.iter().filter(|other| ![node, cx.config.node].contains(other)) {
             let peer = self.0.get(other)?;
             confirmed = confirmed.min(peer.confirmed?);
@@ -161,7 +162,8 @@ impl Followers {
         matched: u64,
         needs_age: bool,
     ) {
-        let (Pull { call, after, is_caught_up, witness, hold, heard, .. }, now) = (pull, cx.moment());
+        let Pull { call, after, is_caught_up, witness, hold, heard, .. } = pull;
+        let now = cx.moment();
         let new = || Follower { boot, first_pull: now, answered: (0, now), ..Follower::default() };
         let peer = self.0.entry(from).or_insert_with(new);
         if peer.boot != boot {
@@ -181,8 +183,12 @@ impl Followers {
         if heard == peer.answered.0 && heard > 0 {
             peer.confirmed = Some(peer.answered.1);
         }
-        (peer.after, peer.matched, peer.last_pull) = (after, matched, cx.now);
-        (peer.is_caught_up, peer.witness, peer.needs_age) = (is_caught_up, witness, needs_age);
+        peer.after = after;
+        peer.matched = matched;
+        peer.last_pull = cx.now;
+        peer.is_caught_up = is_caught_up;
+        peer.witness = witness;
+        peer.needs_age = needs_age;
         if !hold {
             self.confirm(cx, now);
         }
@@ -207,7 +213,9 @@ impl Followers {
 
     fn answer(&mut self, cx: &mut Ctx, to: NodeId, pending: PendingPull) {
         let Some(peer) = self.0.get_mut(&to) else { return };
-        let (after, first, durable) = (peer.after, cx.log.base().index, cx.log.durable());
+        let after = peer.after;
+        let first = cx.log.base().index;
+        let durable = cx.log.durable();
         if after.index < first || !cx.log.contains(after) {
             // The peer would fetch records next, which only a node that has caught up can serve.
             if cx.is_caught_up() {
@@ -238,7 +246,8 @@ impl Followers {
         let confirmed = self.confirmed_for(cx, to);
         let Some(peer) = self.0.get_mut(&to) else { return };
         let Follower { call, after, pending: Some(pending), .. } = *peer else { return };
-        let (last, offset) = (cx.log.durable(), cx.log.offset_at(cx.log.durable()));
+        let last = cx.log.durable();
+        let offset = cx.log.offset_at(cx.log.durable());
         let mut age = confirmed.map_or(u64::MAX, |at| pending.since.since(at).as_nanos() as u64);
         let mut confirmed_call = None;
         if age == 0 {
@@ -284,7 +293,8 @@ impl Followers {
 
 impl Follower {
     fn reply(&mut self, cx: &mut Ctx, to: NodeId, payload: Payload) {
-        (self.pending, self.answered) = (None, (self.call, cx.moment()));
+        self.pending = None;
+        self.answered = (self.call, cx.moment());
         cx.send(to, payload);
     }
 }

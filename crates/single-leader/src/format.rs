@@ -97,7 +97,8 @@ fn decode_change(body: &Bytes) -> Option<Option<Bytes>> {
 /// Returns the entries of a segment with their indexes, or `None` if it is corrupt.
 pub(crate) fn read_segment(key: &Bytes, stored: &Bytes) -> Option<Vec<(u64, Bytes)>> {
     let body = Location::record(LOG, key).verify(stored)?;
-    let (mut reader, mut entries) = (Reader::new(body), Vec::new());
+    let mut reader = Reader::new(body);
+    let mut entries = Vec::new();
     while !reader.is_empty() {
         entries.push(reader.length().and_then(|length| reader.bytes(length)).ok()?);
     }
@@ -211,7 +212,8 @@ fn checksum_write(key: Bytes, value: Option<&[u8]>) -> Write {
 /// Each entry follows its length (4 bytes), and the checksum comes last.
 fn segment_write(last: u64, entries: &[Bytes]) -> Write {
     let bytes: usize = entries.iter().map(|entry| 4 + entry.len()).sum();
-    let (key, mut segment) = (number_key(last), BytesMut::with_capacity(bytes + TRAILER_BYTES));
+    let key = number_key(last);
+    let mut segment = BytesMut::with_capacity(bytes + TRAILER_BYTES);
     for entry in entries {
         segment.put_u32_le(entry.len() as u32);
         segment.put_slice(entry);
@@ -264,7 +266,8 @@ mod tests {
             };
             prop_assert_eq!(read_staged(b"key", &stored), Some(value.map(Bytes::from)));
             prop_assert_eq!(read_staged(b"other", &stored), None);
-            let (bit, mut stored) = (bit.index(stored.len() * 8), stored.to_vec());
+            let bit = bit.index(stored.len() * 8);
+            let mut stored = stored.to_vec();
             stored[bit / 8] ^= 1 << (bit % 8);
             prop_assert_eq!(read_staged(b"key", &stored.into()), None);
         }

@@ -113,8 +113,8 @@ impl Handshakes {
         {
             return;
         }
-        let (settings, durable) =
-            (reported.cloned().unwrap_or_else(|| Settings::of(&cx.config)), cx.log.durable());
+        let settings = reported.cloned().unwrap_or_else(|| Settings::of(&cx.config));
+        let durable = cx.log.durable();
         let is_current = leader.is_some_and(|peer| peer.last <= cx.log.mark_at(durable))
             && !cx.is_resyncing()
             && (1..=durable).contains(&leader_last);

@@ -23,7 +23,8 @@ pub(crate) struct Held(VecDeque<Call>);
 impl Held {
     /// Returns a new call if it can start. A write does not overtake held requests.
     pub(crate) fn admit(&mut self, cx: &mut Ctx, call: Call) -> Option<Call> {
-        let (is_behind, limit) = (call.is_write() && !self.0.is_empty(), cx.config.writes_max);
+        let is_behind = call.is_write() && !self.0.is_empty();
+        let limit = cx.config.writes_max;
         if !is_behind && !call.must_wait(cx) {
             return Some(call);
         }

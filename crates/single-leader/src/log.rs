@@ -211,7 +211,8 @@ pub(crate) fn put_base(out: &mut BytesMut, base: &Base) {
 }
 
 pub(crate) fn read_base(reader: &mut Reader) -> Result<Base, WireError> {
-    let (mark, offset) = (read_mark(reader)?, read_number(reader)?);
+    let mark = read_mark(reader)?;
+    let offset = read_number(reader)?;
     let mut runs: Vec<Run> = Vec::new();
     for _ in 0..reader.count(32)? {
         let run = Run { epoch: read_epoch(reader)?, first: reader.u64()? };

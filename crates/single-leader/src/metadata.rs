@@ -147,7 +147,8 @@ impl Group {
 
     fn decode(bytes: Bytes) -> Result<Self, WireError> {
         let mut reader = Reader::new(bytes);
-        let (store, is_unfollowed) = (StoreId::new(reader.u128()?), reader.flag("followers")?);
+        let store = StoreId::new(reader.u128()?);
+        let is_unfollowed = reader.flag("followers")?;
         let restore = match reader.u8()? {
             0 => None,
             1 => Some(Restore::Copy),
@@ -172,8 +173,10 @@ impl EpochState {
 
     fn decode(bytes: &Bytes) -> Result<Self, WireError> {
         let mut reader = Reader::new(bytes.clone());
-        let (history, epoch) = (StoreId::new(reader.u128()?), read_epoch(&mut reader)?);
-        let (is_trusted, has_led) = (reader.flag("trust")?, reader.flag("reign")?);
+        let history = StoreId::new(reader.u128()?);
+        let epoch = read_epoch(&mut reader)?;
+        let is_trusted = reader.flag("trust")?;
+        let has_led = reader.flag("reign")?;
         let is_known = reader.flag("leader")?;
         let leader = Some(NodeId::new(reader.u64()?)).filter(|_| is_known);
         let floor = read_mark(&mut reader)?;
@@ -226,7 +229,8 @@ mod tests {
     proptest! {
         #[test]
         fn a_changed_group_entry_decodes_or_is_rejected(at in any::<prop::sample::Index>(), byte in any::<u8>()) {
-            let (store, settings) = (StoreId::new(7), Settings::of(&Config::new(1, [1, 2])));
+            let store = StoreId::new(7);
+            let settings = Settings::of(&Config::new(1, [1, 2]));
             let group = Group { store, is_unfollowed: true, restore: Some(Restore::Backup), settings };
             let mut bytes = group.encode();
             prop_assert_eq!(Group::decode(bytes.clone().freeze()), Ok(group));

@@ -72,7 +72,8 @@ impl Node {
         })?;
         let metadata = Metadata::read(recovered)
             .map_err(|_| invalid("recovered", "stored metadata is corrupt or from a newer version"))?;
-        let (owner, log) = (metadata.bind(config.node)?, metadata.log(recovered)?);
+        let owner = metadata.bind(config.node)?;
+        let log = metadata.log(recovered)?;
         let Metadata { state, sync, group, migration, .. } = metadata;
         let is_new = state.history.get() == 0;
         if is_new {
@@ -80,7 +81,9 @@ impl Node {
                 error.logged(format_args!("got {value} and members {:?}", config.members))
             })?;
         }
-        let (store, settings, is_format_2) = (recovered.store, Settings::of(&config), group.is_some());
+        let store = recovered.store;
+        let settings = Settings::of(&config);
+        let is_format_2 = group.is_some();
         let group = group.unwrap_or(Group { store, is_unfollowed: false, restore: None, settings });
         let is_backup = source.is_some() || group.store != store;
         let segments = Segments::recovered(recovered.log.iter().map(|(index, ..)| *index));
@@ -145,7 +148,9 @@ impl Node {
     /// Returns the node's current status.
     pub fn status(&self) -> Status {
         let Self { cx, followers, puller, .. } = self;
-        let (last, leads, (leader_last, _)) = (cx.log.last(), cx.is_leader(), puller.leader_at());
+        let last = cx.log.last();
+        let leads = cx.is_leader();
+        let (leader_last, _) = puller.leader_at();
         let own = Lag {
             entries: leader_last.saturating_sub(last.index),
             bytes: puller.lag_bytes(cx),
@@ -293,7 +298,8 @@ impl Node {
     }
 
     fn run_deferred(&mut self, action: Deferred) {
-        let (current, cx) = (self.cx.state.epoch, &mut self.cx);
+        let current = self.cx.state.epoch;
+        let cx = &mut self.cx;
         match action {
             Deferred::LogSynced { generation, index } => cx.log.synced(generation, index),
             Deferred::EpochSynced(epoch) => cx.is_epoch_durable |= epoch == current,
@@ -427,7 +433,8 @@ impl Core for Node {
     }
 
     fn fingerprint(&self) -> u64 {
-        let (cx, mut hasher) = (&self.cx, Fingerprint::default());
+        let cx = &self.cx;
+        let mut hasher = Fingerprint::default();
         let EpochState { history, epoch, leader, has_led, is_trusted, .. } = cx.state;
         (cx.store, history, epoch, leader, has_led, cx.is_epoch_durable, &cx.role).hash(&mut hasher);
         (is_trusted, self.election.fingerprint()).hash(&mut hasher);

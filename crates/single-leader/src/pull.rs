@@ -68,7 +68,8 @@ impl Puller {
 
     /// Ignores the replies to all earlier pulls.
     pub(crate) fn discard_open(&mut self) {
-        (self.open, self.settled) = (None, self.call);
+        self.open = None;
+        self.settled = self.call;
     }
 
     /// Repeats the open pull, because its acknowledgement counts now.
@@ -220,7 +221,9 @@ impl Puller {
             }
         }
         self.discard_open();
-        (self.heard, self.leader_at, self.reported) = (call, (last, offset), Some(cx.moment()));
+        self.heard = call;
+        self.leader_at = (last, offset);
+        self.reported = Some(cx.moment());
         restart.extend_probation(cx, last);
         if cx.is_staging {
             return;
@@ -270,7 +273,8 @@ impl Puller {
             followers.log_replaced(&cx.log);
             return cx.set_sync_state(SyncState::Transferring { cursor: Bytes::new(), through });
         }
-        let (common, own) = (cx.log.common(&base), cx.log.base().index);
+        let common = cx.log.common(&base);
+        let own = cx.log.base().index;
         let is_intact = matches!(cx.sync, SyncState::CaughtUp | SyncState::New { .. });
         let is_usable =
             common.index >= first.max(own) && (is_intact || matches!(cx.sync, SyncState::Refetching { .. }));

@@ -68,7 +68,8 @@ enum Stage {
 impl Query {
     fn new(keys: Vec<Bytes>, Freshness { after, within }: Freshness, now: Moment, deadline: Time) -> Self {
         let before = |staleness| now.checked_sub(staleness).unwrap_or_default();
-        let (since, is_strict) = (within.map(before), within.is_some_and(|within| within.is_zero()));
+        let since = within.map(before);
+        let is_strict = within.is_some_and(|within| within.is_zero());
         Self { keys, deadline, after, since, is_strict, is_promotion: false, stage: Stage::Waiting }
     }
 

@@ -72,20 +72,24 @@ impl Records {
             _ if self.is_reading => return,
             (SyncState::Installing { keyspace }, _) => *keyspace,
             (_, Some(is_open)) if *is_open || self.is_staging_empty => {
-                (*is_open, self.is_staging_empty) = (true, false);
+                *is_open = true;
+                self.is_staging_empty = false;
                 return;
             }
             _ if self.is_staging_empty => return,
             _ => STAGED,
         };
-        (self.is_reading, self.is_staging_empty) = (true, false);
+        self.is_reading = true;
+        self.is_staging_empty = false;
         self.touched.clear();
         cx.scan(Purpose::Install(keyspace), keyspace, Bytes::new());
     }
 
     pub(crate) fn install_read(&mut self, cx: &mut Ctx, keyspace: KeyspaceId, page: Scanned) -> Installation {
-        (self.is_reading, self.is_staging_empty) = (false, page.ended && keyspace == STAGED);
-        let (touched, mut result) = (std::mem::take(&mut self.touched), Installation::Unchanged);
+        self.is_reading = false;
+        self.is_staging_empty = page.ended && keyspace == STAGED;
+        let touched = std::mem::take(&mut self.touched);
+        let mut result = Installation::Unchanged;
         for (key, stored) in page.records {
             cx.out.remove(keyspace, key.clone());
             if keyspace == STAGED && cx.sync.is_installing() && !touched.contains(&key) {

@@ -81,7 +81,8 @@ impl Repairs {
         let Fetched { call, through, .. } = *page;
         if let Some(attempt) = self.attempt.as_mut().filter(|attempt| attempt.call == call) {
             if !page.corrupt.is_empty() && attempt.lacking.insert(from) {
-                (attempt.tries, attempt.resend_at) = (0, Time::ZERO);
+                attempt.tries = 0;
+                attempt.resend_at = Time::ZERO;
             }
         }
         if let (Some(attempt), [(key, record)]) = (&mut self.attempt, &page.records[..]) {
@@ -134,7 +135,8 @@ impl Repairs {
         }
         self.pass.cursor = next_page(page);
         for (key, _) in &page.records {
-            (self.pass.is_clean, self.pass.next_at) = (false, cx.now + 2 * cx.config.backoff(3));
+            self.pass.is_clean = false;
+            self.pass.next_at = cx.now + 2 * cx.config.backoff(3);
             if self.keys.len() >= KEYS_MAX {
                 return self.pass.cursor = Some(key.clone());
             }
@@ -197,7 +199,9 @@ impl Repairs {
             self.next_key = after(next.0);
         }
         let (key, since) = wanted.unwrap_or(next);
-        let (key, since, call) = (key.clone(), *since, cx.next_fetch_id());
+        let key = key.clone();
+        let since = *since;
+        let call = cx.next_fetch_id();
         Some(Attempt { key, since, call, tries: 0, resend_at: cx.now, lacking: BTreeSet::new(), copy: None })
     }
 }
@@ -211,7 +215,8 @@ impl Pass {
     /// Reads the next page of marks, if it is due.
     fn advance(&mut self, cx: &mut Ctx) {
         if self.read.is_none() && self.cursor.is_none() && !self.is_clean && cx.now >= self.next_at {
-            (self.cursor, self.is_clean) = (Some(Bytes::new()), true);
+            self.cursor = Some(Bytes::new());
+            self.is_clean = true;
         }
         if let Some(from) = self.cursor.take() {
             self.read = Some(cx.read(Purpose::Repair, Read::Scan(CORRUPT, from), PAGE_BYTES));

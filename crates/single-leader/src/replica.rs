@@ -88,10 +88,12 @@ impl Replica {
         config: Config,
         observer: impl FnMut(&Event) + Send + 'static,
     ) -> Result<Self, StartError> {
-        let (node, requests_max) = (config.node, config.writes_max.saturating_add(config.reads_max));
+        let node = config.node;
+        let requests_max = config.writes_max.saturating_add(config.reads_max);
         let limits =
             [("entry_bytes_max", config.entry_bytes_max), ("batch_bytes_max", config.batch_bytes_max)];
-        let (cluster, adopting) = (transport.local().cluster, transport.adopted_cluster());
+        let cluster = transport.local().cluster;
+        let adopting = transport.adopted_cluster();
         let new = |mut recovered: Recovered, boot| {
             let name = ClusterName::check(&recovered.states, cluster, adopting)?;
             quorate_storage::internal::restored::start_in(&mut recovered.states, cluster);
@@ -231,8 +233,8 @@ impl Replica {
     ///
     /// Fails if the file exists or cannot be written, another backup is in progress, or the node stops.
     pub async fn backup(&self, path: impl AsRef<Path>) -> Result<(), BackupError> {
-        let (style, keyspaces) =
-            (quorate_storage::Tenant::SingleLeader, vec![RECORDS, CHECKSUMS, LOG, STAGED]);
+        let style = quorate_storage::Tenant::SingleLeader;
+        let keyspaces = vec![RECORDS, CHECKSUMS, LOG, STAGED];
         self.host.source.backup(style, keyspaces, super::metadata::is_caught_up, path.as_ref()).await
     }
 

@@ -38,13 +38,17 @@ impl Restart {
         self.is_initial = cx.config.start != Start::Join;
         self.probation = Some(cx.now + cx.config.election_timeout());
         if cx.state.has_led && cx.sync == SyncState::CaughtUp {
-            (cx.role, cx.is_unverified, self.is_inherited) = (Role::Leader, true, true);
+            cx.role = Role::Leader;
+            cx.is_unverified = true;
+            self.is_inherited = true;
         }
     }
 
     pub(crate) fn new_epoch(&mut self, cx: &mut Ctx) {
-        (cx.is_unverified, self.is_inherited) = (false, false);
-        (self.target, self.handshake_at) = (None, Time::ZERO);
+        cx.is_unverified = false;
+        self.is_inherited = false;
+        self.target = None;
+        self.handshake_at = Time::ZERO;
     }
 
     pub(crate) fn is_inherited(&self) -> bool {
@@ -103,7 +107,8 @@ impl Restart {
     }
 
     pub(crate) fn end_probation(&mut self, cx: &mut Ctx) {
-        (self.probation, cx.is_unverified) = (None, false);
+        self.probation = None;
+        cx.is_unverified = false;
     }
 
     /// The leader has sent entries of a log that ends at `last`. The probation lasts while this node catches up.
@@ -134,7 +139,8 @@ impl Restart {
         }
         if cx.is_unverified {
             // Waiting for as many peers as a write needs costs no availability.
-            let (others, answered) = (cx.config.others(), handshakes.completed());
+            let others = cx.config.others();
+            let answered = handshakes.completed();
             let mut modes = overrides.chain([cx.config.acknowledge]);
             if answered == others
                 || self.probation.is_none() && modes.any(|mode| mode.replicas(others) <= answered)

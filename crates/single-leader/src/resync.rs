@@ -64,7 +64,8 @@ struct HeldPage {
 impl Resync {
     /// Call this after `rollback` or `staging` is set or cleared.
     fn publish(&self, cx: &mut Ctx) {
-        (cx.is_rolling_back, cx.is_staging) = (self.rollback.is_some(), self.staging.is_some());
+        cx.is_rolling_back = self.rollback.is_some();
+        cx.is_staging = self.staging.is_some();
     }
 
     pub(crate) fn reset(&mut self, cx: &mut Ctx) {
@@ -73,7 +74,9 @@ impl Resync {
     }
 
     pub(crate) fn abandon(&mut self, cx: &mut Ctx) {
-        (self.staging, self.rollback, self.fetch) = (None, None, None);
+        self.staging = None;
+        self.rollback = None;
+        self.fetch = None;
         self.publish(cx);
     }
 
@@ -282,7 +285,8 @@ impl Resync {
                 && is_intact(key, installed.as_ref(), own_checksum.as_ref())
         };
         if !is_current && !fetch.touched.contains(key) {
-            let (key, copy) = (Bytes::copy_from_slice(key), installed.clone());
+            let key = Bytes::copy_from_slice(key);
+            let copy = installed.clone();
             if is_intact(&key, copy.as_ref(), Some(checksum)) {
                 records.write(cx, key, copy);
             } else {

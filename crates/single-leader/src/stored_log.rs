@@ -28,7 +28,8 @@ pub(crate) struct StoredLog {
 
 impl StoredLog {
     pub(crate) fn new(index: Log, segments: Segments, tail_bytes_max: usize) -> Self {
-        let (last, flush_times) = (index.last().index, VecDeque::new());
+        let last = index.last().index;
+        let flush_times = VecDeque::new();
         Self { index, segments, tail_bytes_max, durable: last, flushed: last, generation: 0, flush_times }
     }
 
@@ -106,7 +107,8 @@ impl StoredLog {
 
     /// Continues another node's log after `base`. The caller has removed any segments.
     pub(crate) fn restart_at(&mut self, out: &mut Outbox, base: Base, durable: u64) {
-        (self.index, self.durable) = (Log::new(base), durable);
+        self.index = Log::new(base);
+        self.durable = durable;
         self.begin_generation();
         self.write_base(out);
     }
@@ -120,7 +122,8 @@ impl StoredLog {
     fn begin_generation(&mut self) {
         let last = self.last().index;
         self.generation += 1;
-        (self.flushed, self.durable) = (last, self.durable.min(last));
+        self.flushed = last;
+        self.durable = self.durable.min(last);
         self.flush_times.retain(|(index, _)| *index <= last);
     }
 }

@@ -95,13 +95,15 @@ impl Tentative {
         let settled = followers.acknowledged(cx, replicas);
         // Other reads return inherited entries, because no client awaits their acknowledgement.
         let unknown = if is_strict { forgotten.max(inherited) } else { forgotten };
-        let (mut safe, mut need) = (settled.max(inherited).max(after.map_or(0, |mark| mark.index)), None);
+        let mut safe = settled.max(inherited).max(after.map_or(0, |mark| mark.index));
+        let mut need = None;
         let unknown = (unknown > settled).then_some(Need { replicas, index: unknown });
         for own in keys.iter().filter_map(|key| self.keys.get(key).copied().or(unknown)) {
             safe = safe.max(own.index);
             if own.index > followers.acknowledged(cx, own.replicas) {
                 let known = need.unwrap_or(own);
-                let (replicas, index) = (known.replicas.max(own.replicas), known.index.max(own.index));
+                let replicas = known.replicas.max(own.replicas);
+                let index = known.index.max(own.index);
                 need = Some(Need { replicas, index });
             }
         }

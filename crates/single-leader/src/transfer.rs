@@ -151,7 +151,8 @@ impl Transfers {
         let report = if cx.is_leader() { Repairs::report_requested } else { Repairs::mark };
         corrupt.iter().for_each(|(key, _)| report(repairs, cx, key.clone()));
         if self.progress.0 != repairs.succeeded() {
-            (self.progress, self.no_wait_until) = ((repairs.succeeded(), cx.now), cx.now);
+            self.progress = (repairs.succeeded(), cx.now);
+            self.no_wait_until = cx.now;
         }
         let since = corrupt_since.unwrap_or(cx.now).max(self.progress.1);
         let has_waited = cx.now >= since + cx.config.backoff(1) || cx.now < self.no_wait_until;
@@ -199,7 +200,8 @@ fn verify_scan(records: Scanned, checksums: Scanned, bytes_max: usize) -> Verifi
     for (key, checksum) in checksums.records {
         pairs.entry(key).or_default().1 = Some(checksum);
     }
-    let (mut page, mut bytes) = (Verified::default(), 0);
+    let mut page = Verified::default();
+    let mut bytes = 0;
     for (key, (record, checksum)) in
         pairs.into_iter().filter(|(key, _)| next.as_ref().is_none_or(|next| key < next))
     {

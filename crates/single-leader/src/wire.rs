@@ -42,8 +42,10 @@ pub fn decode(bytes: Bytes) -> Result<Message, WireError> {
         other => return Err(WireError::Version(other)),
     }
     let kind = reader.u8()?;
-    let (history, store) = (StoreId::new(reader.u128()?), StoreId::new(reader.u128()?));
-    let (boot, epoch) = (BootId::new(reader.u64()?), read_epoch(&mut reader)?);
+    let history = StoreId::new(reader.u128()?);
+    let store = StoreId::new(reader.u128()?);
+    let boot = BootId::new(reader.u64()?);
+    let epoch = read_epoch(&mut reader)?;
     let body = read_body(kind, &mut reader)?;
     reader.finish()?;
     Ok(Message { history, store, boot, epoch, body })
@@ -134,18 +136,23 @@ fn read_body(kind: u8, reader: &mut Reader) -> Result<Body, WireError> {
             heard: reader.u64()?,
         },
         3 => {
-            let (call, after) = (reader.u64()?, read_mark(reader)?);
-            let (last, offset, age) = (reader.u64()?, reader.u64()?, reader.u64()?);
+            let call = reader.u64()?;
+            let after = read_mark(reader)?;
+            let last = reader.u64()?;
+            let offset = reader.u64()?;
+            let age = reader.u64()?;
             Body::Entries { call, after, entries: read_strings(reader, usize::MAX)?, last, offset, age }
         }
         4 => Body::Off { call: reader.u64()?, first: reader.u64()?, base: read_base(reader)? },
         5 => Body::Fetch { call: reader.u64()?, wanted: Wanted::Keys(read_strings(reader, Key::BYTES_MAX)?) },
         6 => {
-            let (call, length) = (reader.u64()?, reader.length()?);
+            let call = reader.u64()?;
+            let length = reader.length()?;
             Body::Fetch { call, wanted: Wanted::From(reader.bytes(within(length, CURSOR_BYTES_MAX)?)?) }
         }
         7 => {
-            let (call, through) = (reader.u64()?, reader.u64()?);
+            let call = reader.u64()?;
+            let through = reader.u64()?;
             let count = reader.count(8)?;
             let mut lengths = Vec::with_capacity(count);
             for _ in 0..count {

@@ -77,7 +77,8 @@ impl Work {
                 Finished::Persisted(id)
             }
             Self::Read { id, keys, bytes_max } => {
-                let (mut records, mut bytes) = (Vec::new(), 0);
+                let mut records = Vec::new();
+                let mut bytes = 0;
                 for key in &keys {
                     let record = storage.get(key)?;
                     bytes += key.bytes.len() + record.as_ref().map_or(0, Bytes::len);

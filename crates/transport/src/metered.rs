@@ -81,7 +81,8 @@ impl Transport for Metered {
     }
 
     fn try_send(&self, to: NodeId, message: Message) -> Result<(), SendError> {
-        let (lane, len) = (message.lane, message.body.len());
+        let lane = message.lane;
+        let len = message.body.len();
         let sent = self.inner.try_send(to, message);
         match &sent {
             Ok(()) => self.meters.of(to).sent(lane, len),
@@ -92,7 +93,8 @@ impl Transport for Metered {
     }
 
     async fn call(&self, to: NodeId, message: Message) -> Result<Bytes, CallError> {
-        let (lane, len) = (message.lane, message.body.len());
+        let lane = message.lane;
+        let len = message.body.len();
         let mut timed = Timed::start(self.meters.of(to));
         let ended = self.inner.call(to, message).await;
         timed.result = result(&ended);

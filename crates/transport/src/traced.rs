@@ -59,8 +59,10 @@ impl Transport for Traced {
     }
 
     fn try_send(&self, to: NodeId, message: Message) -> Result<(), SendError> {
-        let (protocol, channel, lane, bytes) =
-            (message.protocol, message.channel, message.lane, message.body.len());
+        let protocol = message.protocol;
+        let channel = message.channel;
+        let lane = message.lane;
+        let bytes = message.body.len();
         let sent = self.inner.try_send(to, message);
         let node = self.inner.local().node;
         match &sent {

@@ -158,7 +158,8 @@ impl<D: Disk> Log<D> {
             cost += LOOK;
             next = id.get().checked_add(1).map(StreamId::new);
             self.cleaner.stream = next.unwrap_or(id);
-            let (range, bounds) = (known.range(), known.bounds);
+            let range = known.range();
+            let bounds = known.bounds;
             let state = known.state.as_ref().filter(|(_, place)| place.segment == segment).cloned();
             if bounds.is_some_and(|bounds| bounds.segment == segment) {
                 let next = range.end.to_le_bytes();
@@ -200,7 +201,8 @@ impl<D: Disk> Log<D> {
             let start = self.cleaner.offset + GROUP_HEADER as u32;
             for (offset, record) in records(&group, start, salt) {
                 let here = Place { segment, offset, length: record.payload.len() as u32 };
-                let (id, index) = (StreamId::new(record.stream), record.index);
+                let id = StreamId::new(record.stream);
+                let index = record.index;
                 let live = matches!(record.kind, Kind::Append | Kind::Moved)
                     && self.streams.get(&id).and_then(|known| known.place(index)) == Some(here);
                 if live {

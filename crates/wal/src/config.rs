@@ -111,7 +111,8 @@ impl Config {
             |field, value: u64, max: u64| require(value <= max, field, value, format_args!("at most {max}"));
         let at_least =
             |field, value: u64, min: u64| require(value >= min, field, value, format_args!("at least {min}"));
-        let (segment, record) = (u64::from(self.segment_bytes), self.record_bytes_max as u64);
+        let segment = u64::from(self.segment_bytes);
+        let record = self.record_bytes_max as u64;
         require(
             (4096..=1 << 30).contains(&segment) && segment % 512 == 0,
             "segment_bytes",

@@ -65,7 +65,8 @@ impl SegmentHeader {
         if version != VERSION {
             return HeaderRead::OtherVersion(version);
         }
-        let (low, high) = (u64_at(bytes, 16), u64_at(bytes, 24));
+        let low = u64_at(bytes, 16);
+        let high = u64_at(bytes, 24);
         HeaderRead::Valid(Self {
             store: StoreId::new(u128::from(low) | (u128::from(high) << 64)),
             sequence: u32_at(bytes, 32),

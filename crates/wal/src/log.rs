@@ -275,7 +275,8 @@ impl<D: Disk> Log<D> {
     /// headers, and be all in the file or all in one staged group.
     fn run_length(&self, places: &[(u64, Place)]) -> usize {
         let near = |pair: &[(u64, Place)]| {
-            let (before, after) = (pair[0].1, pair[1].1);
+            let before = pair[0].1;
+            let after = pair[1].1;
             let end = u64::from(before.offset) + before.size();
             let gap = u64::from(after.offset).checked_sub(end);
             before.segment == after.segment

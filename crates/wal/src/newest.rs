@@ -29,8 +29,8 @@ fn highest(names: &[String], store: StoreId, suffix: &str) -> u64 {
 
 fn parse(file: &str, suffix: &str) -> Option<(StoreId, u64)> {
     let (owner, number) = file.strip_suffix(suffix)?.split_once('-')?;
-    let (owner, number) =
-        (StoreId::new(u128::from_str_radix(owner, 16).ok()?), u64::from_str_radix(number, 16).ok()?);
+    let owner = StoreId::new(u128::from_str_radix(owner, 16).ok()?);
+    let number = u64::from_str_radix(number, 16).ok()?;
     (name(owner, number, suffix) == file).then_some((owner, number))
 }
 

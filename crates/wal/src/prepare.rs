@@ -70,7 +70,9 @@ impl<D: Disk> Preparer<D> {
         }
         // If no slot is free, the error is reported when a segment needs one.
         let Ok(slot) = self.slot() else { return };
-        let (disk, store, stop) = (self.disk.clone(), self.store, self.stop.clone());
+        let disk = self.disk.clone();
+        let store = self.store;
+        let stop = self.stop.clone();
         let work = move || prepare(&disk, store, slot, length, &stop);
         // If the thread cannot start, the file is prepared when it is needed.
         if let Ok(handle) = Builder::new().name("wal-prepare".to_owned()).spawn(work) {

@@ -135,7 +135,8 @@ type Surveyed<F> = (Live<F>, Vec<Found<F>>);
 
 /// Reads all headers: the segments by number, and the spares with those whose header is invalid.
 fn survey<D: Disk>(disk: &D, store: StoreId, names: &[String]) -> Result<Surveyed<D::File>, Error> {
-    let (mut live, mut others) = (BTreeMap::new(), Vec::new());
+    let mut live = BTreeMap::new();
+    let mut others = Vec::new();
     for name in names.iter().filter(|name| segment_slot(name).is_some()) {
         let found = look_at(disk, store, name)?;
         match found.header.map(|header| header.sequence).filter(|sequence| *sequence > 0) {
@@ -250,7 +251,8 @@ fn prove_tail<F: File>(
 fn replay<F: File>(needed: &Live<F>, store: StoreId) -> Result<Replay, Error> {
     let mut streams: BTreeMap<StreamId, Replayed> = BTreeMap::new();
     let mut ends: Vec<End> = Vec::new();
-    let (mut last_name, mut last_with_records) = ("", 0);
+    let mut last_name = "";
+    let mut last_with_records = 0;
     for (sequence, found) in needed {
         let Some(header) = found.header else { continue };
         if let Some(end) = ends.last() {

@@ -237,8 +237,10 @@ impl<D: Disk> Salvage<D> {
         next: Option<u64>,
         synced: u64,
     ) -> Result<(), Error> {
-        let ((file, bytes), salt) = (self.contents(segment)?, salt(self.store, segment));
-        let (mut offset, mut expected) = (SEGMENT_HEADER as usize, start.group);
+        let (file, bytes) = self.contents(segment)?;
+        let salt = salt(self.store, segment);
+        let mut offset = SEGMENT_HEADER as usize;
+        let mut expected = start.group;
         for (at, group) in groups(&bytes, salt, start) {
             let body = at + GROUP_HEADER..bytes.len().min(at + GROUP_HEADER + group.length as usize);
             if group.sequence > expected {
@@ -258,7 +260,8 @@ impl<D: Disk> Salvage<D> {
                 return Ok(());
             }
             self.replay_records(segment, &file, &bytes, body);
-            (offset, expected) = (at + footprint(group.length as usize), group.sequence.saturating_add(1));
+            offset = at + footprint(group.length as usize);
+            expected = group.sequence.saturating_add(1);
         }
         if next.is_some_and(|next| next > expected) || offset > bytes.len() {
             // Nothing marks the end of these groups, so only the records up to the first invalid one are used.
@@ -304,7 +307,8 @@ impl<D: Disk> Salvage<D> {
     /// Leaves a gap in a stream if these invalid bytes look like exactly its next record.
     fn note_gap(&mut self, bytes: &[u8]) -> bool {
         let Some(length) = bytes.len().checked_sub(RECORD_HEADER) else { return false };
-        let (stream, index) = (StreamId::new(u64_at(bytes, 12)), u64_at(bytes, 20));
+        let stream = StreamId::new(u64_at(bytes, 12));
+        let index = u64_at(bytes, 20);
         let is_append = bytes[4] == Kind::Append as u8 && u32_at(bytes, 8) as usize == length;
         let remains =
             self.streams.get_mut(&stream).filter(|remains| is_append && remains.next == Some(index));
@@ -319,7 +323,8 @@ impl<D: Disk> Salvage<D> {
     }
 
     fn apply(&mut self, record: &Record<'_>, place: Place) {
-        let (stream, index) = (StreamId::new(record.stream), record.index);
+        let stream = StreamId::new(record.stream);
+        let index = record.index;
         let remains = self.streams.entry(stream).or_default();
         match record.kind {
             Kind::Append | Kind::Moved => {
@@ -333,7 +338,8 @@ impl<D: Disk> Salvage<D> {
             Kind::RemovePrefix | Kind::Bounds => {
                 let next = (record.payload.len() == 8).then(|| u64_at(record.payload, 0));
                 remains.places = remains.places.split_off(&index);
-                (remains.first, remains.next) = (Some(index), remains.next.max(next).max(Some(index)));
+                remains.first = Some(index);
+                remains.next = remains.next.max(next).max(Some(index));
             }
             Kind::Reset => {
                 (remains.first, remains.next, remains.places) = (Some(index), Some(index), BTreeMap::new())
@@ -356,7 +362,8 @@ type Found<F> = (String, F, Option<SegmentHeader>, Vec<u8>);
 
 /// A segment's valid group headers with their offsets. Remains of a torn tail have an older epoch and are left out.
 fn groups(bytes: &[u8], salt: u32, mut expected: Position) -> Vec<(usize, GroupHeader)> {
-    let (mut groups, mut at) = (Vec::new(), SEGMENT_HEADER as usize);
+    let mut groups = Vec::new();
+    let mut at = SEGMENT_HEADER as usize;
     while at < bytes.len() {
         match GroupHeader::decode(&bytes[at..], salt) {
             Some(group) if group.sequence >= expected.group && group.epoch >= expected.epoch => {

@@ -58,7 +58,9 @@ pub(crate) fn verified<'w, F: File>(
         return Ok(None);
     }
     let body = window.bytes(u64::from(offset) + GROUP_HEADER as u64, header.length as usize)?;
-    let (mut digest, mut count, mut size) = (0, 0, 0);
+    let mut digest = 0;
+    let mut count = 0;
+    let mut size = 0;
     for (_, record) in records(body, 0, salt) {
         digest = crc32c::crc32c_append(digest, &record.crc.to_le_bytes());
         count += 1;

@@ -163,11 +163,13 @@ fn contents<F: File>(
     budget: &mut u64,
 ) -> Result<Option<Pending<F>>, Error> {
     let length = (opened.length - offset).min(*budget).min(READ_BYTES_MAX);
-    let (mut bytes, position) = (vec![0; length as usize], HEADER as u64 + offset);
+    let mut bytes = vec![0; length as usize];
+    let position = HEADER as u64 + offset;
     opened.file.evict(position, length);
     let count =
         read_full(&opened.file, &mut bytes, position).map_err(|error| Error::read("read", name, error))?;
-    let (offset, checksum) = (offset + length, crc32c::crc32c_append(checksum, &bytes[..count]));
+    let offset = offset + length;
+    let checksum = crc32c::crc32c_append(checksum, &bytes[..count]);
     *budget -= length;
     if offset < opened.length {
         return Ok(Some(Pending::Contents { opened, offset, checksum }));

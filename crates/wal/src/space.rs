@@ -113,7 +113,8 @@ impl<D: Disk> Log<D> {
 
     /// Finds a file for a planned segment. On a full disk it may not have the planned length.
     pub(crate) fn file_for(&mut self, sequence: u32) -> Result<Spare<D::File>, Error> {
-        let (planned, end) = (self.segment(sequence).length, self.segment(sequence).end);
+        let planned = self.segment(sequence).length;
+        let end = self.segment(sequence).end;
         if !self.has_spare(planned) {
             self.await_preparer()?;
         }
@@ -177,7 +178,8 @@ impl<D: Disk> Log<D> {
         if let Some(spare) = self.preparer.reap() {
             self.keep(spare);
         }
-        let (current, next) = (self.segment(self.head).length, self.next_length());
+        let current = self.segment(self.head).length;
+        let next = self.next_length();
         if self.head_is_half_full() && !self.has_spare(next) {
             self.preparer.start(next);
         } else if self.reserve_length() < current {

@@ -250,8 +250,8 @@ impl<D: Disk> Log<D> {
         let crc = encode_record(&mut group.bytes, group.salt, kind, stream.get(), index, parts);
         group.digest = crc32c::crc32c_append(group.digest, &crc.to_le_bytes());
         group.count += 1;
-        let (segment, end) =
-            (group.segment, group.offset + footprint(group.bytes.len() - GROUP_HEADER) as u32);
+        let segment = group.segment;
+        let end = group.offset + footprint(group.bytes.len() - GROUP_HEADER) as u32;
         self.stage.size += size;
         self.segment_mut(segment).end = end;
         Ok(Place { segment, offset, length: length as u32 })
@@ -271,7 +271,8 @@ impl<D: Disk> Log<D> {
         let mut bytes = std::mem::take(&mut self.stage.buffer);
         bytes.clear();
         bytes.resize(GROUP_HEADER, 0);
-        let (offset, salt) = (segment.end, segment.salt);
+        let offset = segment.end;
+        let salt = segment.salt;
         segment.end = offset + footprint(0) as u32;
         let segment = segment.sequence;
         self.stage.groups.push_back(Group { segment, offset, sequence, bytes, count: 0, digest: 0, salt });
@@ -307,7 +308,8 @@ impl<D: Disk> Log<D> {
     }
 
     fn check_size(&self, what: &'static str, bytes: usize, max: usize) -> Result<(), Error> {
-        let (bytes, max) = (bytes as u64, max as u64);
+        let bytes = bytes as u64;
+        let max = max as u64;
         if bytes > max { Err(Error::TooLarge { what, bytes, max }) } else { Ok(()) }
     }
 
@@ -339,7 +341,8 @@ impl<D: Disk> Log<D> {
     }
 
     fn check_streams(&mut self, stream: StreamId) -> Result<(), Error> {
-        let (count, max) = (self.streams.len(), self.config.streams_max);
+        let count = self.streams.len();
+        let max = self.config.streams_max;
         match self.streams.entry(stream) {
             Entry::Vacant(_) if count >= max => Err(Error::TooManyStreams { max }),
             _ => Ok(()),

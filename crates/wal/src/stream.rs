@@ -142,7 +142,9 @@ impl Replayed {
             Kind::Reset => {
                 self.moved.clear();
                 self.tail.clear();
-                (self.first, self.next, self.bounds_segment) = (Some(index), Some(index), place.segment);
+                self.first = Some(index);
+                self.next = Some(index);
+                self.bounds_segment = place.segment;
                 Ok(())
             }
             Kind::Bounds => self.bounds(index, record.payload, place),
@@ -256,7 +258,9 @@ impl Replayed {
             return Err("a stream's bounds contradict its records");
         }
         self.remove_prefix(first)?;
-        (self.first, self.next, self.bounds_segment) = (Some(first), Some(next), place.segment);
+        self.first = Some(first);
+        self.next = Some(next);
+        self.bounds_segment = place.segment;
         Ok(())
     }
 }

@@ -54,8 +54,8 @@ pub(super) fn entry(entry: &Entry, has_value: bool) -> Value {
 }
 
 pub(super) fn change(change: &Change, as_json: bool) -> String {
-    let (kind, entries) =
-        (if change.entry.is_some() { "put" } else { "delete" }, [&change.entry, &change.previous]);
+    let kind = if change.entry.is_some() { "put" } else { "delete" };
+    let entries = [&change.entry, &change.previous];
     if !as_json {
         let values = entries.into_iter().flatten().map(|entry| &entry.value);
         return format!("{}\t{kind}\t{}", change.revision, line([&change.key].into_iter().chain(values)));

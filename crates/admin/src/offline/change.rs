@@ -70,7 +70,8 @@ pub(super) fn restore(
         STOP_OTHERS.to_owned(),
     ];
     // `Log::open` looks for these, so that a node does not start empty by mistake.
-    let (marker, finished) = (log.join(format!("{RESTORING}{group}")), log.join("raft-restored"));
+    let marker = log.join(format!("{RESTORING}{group}"));
+    let finished = log.join("raft-restored");
     let plan = Plan { log: log.clone(), group, node, last, effects, warnings: Vec::new() };
     Ok(plan.carry_out(yes, findings, |disk, progress| {
         fs::write(&marker, "")
@@ -311,7 +312,8 @@ impl Plan {
         findings: Option<Findings>,
         write: impl FnOnce(Directory, &Progress) -> Result<EntryId, Problem>,
     ) -> Report {
-        let (node, place) = (self.node, printable(&self.log.to_string_lossy()));
+        let node = self.node;
+        let place = printable(&self.log.to_string_lossy());
         let result = |last| {
             format!(
                 "node {node} is the only voter, with the data up to entry {last}; start it with its log in {place}, then add nodes that have no data of this service\n"

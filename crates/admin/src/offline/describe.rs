@@ -145,7 +145,8 @@ fn group_json((group, replica): (&u64, &Replica), service: Option<&String>) -> V
 }
 
 fn store_row(Store { path, format, checkpoint, revision, keys, digest }: &Store) -> [String; 6] {
-    let (path, applied) = (path.display().to_string(), or_dash(checkpoint.as_ref().map(|at| at.index())));
+    let path = path.display().to_string();
+    let applied = or_dash(checkpoint.as_ref().map(|at| at.index()));
     [path, format.to_string(), applied, revision.to_string(), keys.to_string(), or_dash(hex(*digest))]
 }
 

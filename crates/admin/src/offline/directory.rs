@@ -77,7 +77,8 @@ impl Findings {
 
     /// Reads the log in `path` or in its subdirectory `log`. There may be none.
     pub(super) fn of_log(path: &Path, verify: bool) -> Result<Self, Problem> {
-        let (nested, has_segments) = (path.join("log"), list(path)?.iter().any(|name| is_segment(name)));
+        let nested = path.join("log");
+        let has_segments = list(path)?.iter().any(|name| is_segment(name));
         let log = if !has_segments && nested.is_dir() { nested } else { path.to_owned() };
         let lock = lock(&log).map_err(|error| Problem::io(&log, &error))?;
         let names = list(&log)?;

@@ -88,7 +88,8 @@ impl File for OverlayFile {
             buffer[..count].fill(0);
         }
         for (at, bytes) in &changes.writes {
-            let (start, end) = (offset.max(*at), (offset + count as u64).min(at + bytes.len() as u64));
+            let start = offset.max(*at);
+            let end = (offset + count as u64).min(at + bytes.len() as u64);
             if start < end {
                 let from = |base: u64| (start - base) as usize..(end - base) as usize;
                 buffer[from(offset)].copy_from_slice(&bytes[from(*at)]);

@@ -17,7 +17,8 @@ pub(super) struct Progress(Arc<AtomicU64>);
 impl Progress {
     /// Runs `work`, and describes it each second.
     pub(super) fn during<T>(action: &str, path: &Path, work: impl FnOnce(&Self) -> T) -> T {
-        let (progress, start) = (&Self::default(), Instant::now());
+        let progress = &Self::default();
+        let start = Instant::now();
         std::thread::scope(|scope| {
             let (_working, ended) = mpsc::channel::<()>();
             scope.spawn(move || {

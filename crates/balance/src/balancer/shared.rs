@@ -74,7 +74,8 @@ impl<T> Shared<T> {
     }
 
     pub(super) fn report_source_stopped(&self, generation: u64, reason: &Stop) {
-        let (reason, registry) = (reason.to_string(), self.registry());
+        let reason = reason.to_string();
+        let registry = self.registry();
         let is_current = self.generation.load(Ordering::Relaxed) == generation;
         if let Some(publisher) = registry.publisher.as_ref().filter(|_| is_current) {
             tracing::warn!(reason, "the source of backends has stopped; keeping the last list");

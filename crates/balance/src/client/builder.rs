@@ -60,7 +60,8 @@ impl Builder {
     /// A slow attempt may take all of it, unless you also set [`attempt_timeout`](Self::attempt_timeout). It also applies to gRPC
     /// calls without a deadline, which otherwise have no limit.
     pub fn timeout(mut self, timeout: Duration) -> Self {
-        (self.config.timeout, self.config.chosen.timeout) = (timeout, true);
+        self.config.timeout = timeout;
+        self.config.chosen.timeout = true;
         self
     }
 
@@ -68,7 +69,8 @@ impl Builder {
     ///
     /// It replaces hedging. By default no attempt is cancelled before its call ends.
     pub fn attempt_timeout(mut self, timeout: Duration) -> Self {
-        (self.config.attempt_timeout, self.config.chosen.attempt_timeout) = (timeout, true);
+        self.config.attempt_timeout = timeout;
+        self.config.chosen.attempt_timeout = true;
         self
     }
 
@@ -263,7 +265,8 @@ impl Builder {
             None => Balancer::new(config.balancer.clone())?,
         };
         let retrier = Retrier::new(balancer, config.attempts, config.budget)?.classify_with(classify);
-        let (has_tls, is_reqwest) = (kind != Kind::Plain, kind == Kind::Reqwest);
+        let has_tls = kind != Kind::Plain;
+        let is_reqwest = kind == Kind::Reqwest;
         let is_direct = matches!(kind, Kind::Plain | Kind::Tls);
         let dialer = Arc::new(Dialer { connect, config, scheme, name, has_tls, is_direct, is_reqwest });
         let shared =

@@ -59,7 +59,8 @@ impl Shared {
         body: Replay,
         limit: Option<Duration>,
     ) -> impl Future<Output = Result<Response<ResponseBody>, ClientError>> {
-        let (start, is_grpc) = (Instant::now(), internal::is_grpc(&head.headers));
+        let start = Instant::now();
+        let is_grpc = internal::is_grpc(&head.headers);
         // A forwarded request has the version of its caller's connection, which says nothing about the backends.
         head.version = if self.is_http2_only || is_grpc { Version::HTTP_2 } else { Version::HTTP_11 };
         let limit = internal::grpc_timeout(&head.headers).or(limit);
@@ -135,7 +136,8 @@ impl Call<'_> {
         if self.is_idempotent && self.config.user_attempt_timeout().is_none() {
             self.retries.enable_hedges(self.limit());
         }
-        let (mut next, mut retry_until) = (self.retries.pick(), self.deadline());
+        let mut next = self.retries.pick();
+        let mut retry_until = self.deadline();
         if retry_until <= Instant::now() {
             let cause = next.map_or_else(Into::into, |_| internal::timed_out(retry_until - self.start));
             return Err(Summary { is_timeout: true, ..Summary::not_started(self.is_grpc) }.because(cause));

@@ -62,7 +62,8 @@ impl HealthCheck {
         };
         let response = transport.send(request).await?;
         endpoint.note_connection(&response);
-        let ((head, mut body), mut start) = (response.into_parts(), Vec::new());
+        let (head, mut body) = response.into_parts();
+        let mut start = Vec::new();
         // gRPC proposal A17: a server without the health service is healthy.
         let says_unimplemented =
             |fields: &HeaderMap| fields.get("grpc-status").is_some_and(|status| status == "12");

@@ -85,7 +85,8 @@ impl Call<'_> {
             if end <= Instant::now() {
                 return (open.take_oldest(), None);
             }
-            let (body, start) = (&self.body, self.start);
+            let body = &self.body;
+            let start = self.start;
             let earliest = |delay| body.is_replayable().then(|| body.last_frame().unwrap_or(start) + delay);
             tokio::select! {
                 biased;

@@ -105,7 +105,8 @@ impl Transport {
             let connector = Timed { connector: connector.clone(), limit, server };
             [false, true].map(|is_http2| builder.clone().http2_only(is_http2).build(connector.clone()))
         };
-        let (usual, by_host) = (pools(None), Mutex::new(VecDeque::new()));
+        let usual = pools(None);
+        let by_host = Mutex::new(VecDeque::new());
         Self::new(move |transport, mut request| {
             let pool = usize::from(request.version() == Version::HTTP_2);
             let server = transport.may_use_http2(&request).then(|| authority_from_host(&mut request));
@@ -194,7 +195,8 @@ impl<C: Service<Uri, Error: Into<BoxError>, Future: Send + 'static>> Service<Uri
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let (limit, uri) = (self.limit, self.server.clone().unwrap_or(uri));
+        let limit = self.limit;
+        let uri = self.server.clone().unwrap_or(uri);
         let connecting = tokio::time::timeout(limit, self.connector.call(uri));
         Box::pin(async move { connecting.await.map_err(|_| timed_out(limit))?.map_err(Into::into) })
     }

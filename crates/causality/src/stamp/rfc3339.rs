@@ -54,7 +54,9 @@ impl HybridStamp {
     pub(super) fn fmt_rfc3339(self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let seconds = (self.millis() / 1_000) as i64;
         let (year, month, day) = date(seconds / 86_400);
-        let (hour, minute, second) = (seconds / 3_600 % 24, seconds / 60 % 60, seconds % 60);
+        let hour = seconds / 3_600 % 24;
+        let minute = seconds / 60 % 60;
+        let second = seconds % 60;
         // Rounded up, so that parsing, which rounds down, returns the same counter.
         let counter = (u64::from(self.counter()) * NANOS_A_MILLI).div_ceil(1 << 16);
         let nanos = self.millis() % 1_000 * NANOS_A_MILLI + counter;
@@ -143,7 +145,8 @@ fn date(days: i64) -> (i64, i64, i64) {
     while new_year(year + 1) <= days {
         year += 1;
     }
-    let (mut month, mut day) = (1, days - new_year(year));
+    let mut month = 1;
+    let mut day = days - new_year(year);
     while day >= days_in(year, month) {
         day -= days_in(year, month);
         month += 1;

@@ -143,7 +143,8 @@ impl VectorClock {
     /// [`Error::Malformed`] if the encoding is invalid.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Error> {
         let mut reader = Reader::new("a vector clock", bytes);
-        let (actor, vector) = (reader.store()?, VersionVector::read_from(&mut reader)?);
+        let actor = reader.store()?;
+        let vector = VersionVector::read_from(&mut reader)?;
         reader.finish()?;
         Ok(Self::resume(actor, vector))
     }

@@ -40,7 +40,8 @@ impl Causality {
 
     /// Combines the relations of two disjoint parts of a vector.
     const fn and(self, other: Self) -> Self {
-        let (bits, other) = (self as u8, other as u8);
+        let bits = self as u8;
+        let other = other as u8;
         Self::of((bits | other) & 1 != 0, (bits | other) & 2 != 0)
     }
 
@@ -97,9 +98,12 @@ fn compare_few<const N: usize>(a: Inline<'_>, b: Inline<'_>) -> Option<Causality
 /// Not inlined, so that the fast path for equal vectors saves no registers.
 #[inline(never)]
 fn differ_few<const N: usize>(a: &[Count; INLINE], b: &[Count; INLINE]) -> Causality {
-    let (mut below, mut above, mut bits) = (0u64, 0u64, 0u64);
+    let mut below = 0u64;
+    let mut above = 0u64;
+    let mut bits = 0u64;
     for place in 0..N {
-        let (a, b) = (a[place], b[place]);
+        let a = a[place];
+        let b = b[place];
         below |= a.wrapping_sub(b);
         above |= b.wrapping_sub(a);
         bits |= a | b;
@@ -123,12 +127,16 @@ fn compare_heap(a: &Entries, b: &Entries) -> Causality {
 /// Block by block, as long as the actors are the same: blocks that are equal cost two comparisons of memory, and
 /// two vectors that turn out to be concurrent are left early.
 fn compare_many(a: &Entries, b: &Entries) -> Causality {
-    let (a_actors, b_actors, a_counts, b_counts) = (a.actors(), b.actors(), a.counts(), b.counts());
+    let a_actors = a.actors();
+    let b_actors = b.actors();
+    let a_counts = a.counts();
+    let b_counts = b.counts();
     if a_actors.len() != b_actors.len() {
         return walk(a, b, 0);
     }
     let mut found = Causality::Equal;
-    let (mut start, mut block) = (0, BLOCK);
+    let mut start = 0;
+    let mut block = BLOCK;
     while start < a_actors.len() {
         let end = a_actors.len().min(start + block);
         if a_actors[start..end] != b_actors[start..end] {
@@ -140,7 +148,8 @@ fn compare_many(a: &Entries, b: &Entries) -> Causality {
                 return found;
             }
         }
-        (start, block) = (end, 4 * BLOCK);
+        start = end;
+        block = 4 * BLOCK;
     }
     found
 }
@@ -162,7 +171,9 @@ pub(super) fn exceeds(a: Count, b: Count) -> bool {
 
 #[inline(never)]
 fn compare_counts(a: &[Count], b: &[Count]) -> Causality {
-    let (mut below, mut above, mut bits) = (0u64, 0u64, 0u64);
+    let mut below = 0u64;
+    let mut above = 0u64;
+    let mut bits = 0u64;
     for (a, b) in a.iter().zip(b) {
         below |= a.wrapping_sub(*b);
         above |= b.wrapping_sub(*a);
@@ -178,10 +189,15 @@ fn compare_counts(a: &[Count], b: &[Count]) -> Causality {
 /// Entry by entry from `start` on, before which the actors are the same and not looked at.
 #[inline(never)]
 fn walk(a: &Entries, b: &Entries, start: usize) -> Causality {
-    let (a_actors, b_actors, a_counts, b_counts) = (a.actors(), b.actors(), a.counts(), b.counts());
-    let (mut i, mut j) = (start, start);
+    let a_actors = a.actors();
+    let b_actors = b.actors();
+    let a_counts = a.counts();
+    let b_counts = b.counts();
+    let mut i = start;
+    let mut j = start;
     // The longer vector has an actor that the other lacks.
-    let (mut less, mut greater) = (a_actors.len() < b_actors.len(), a_actors.len() > b_actors.len());
+    let mut less = a_actors.len() < b_actors.len();
+    let mut greater = a_actors.len() > b_actors.len();
     while i < a_actors.len() && j < b_actors.len() && !(less && greater) {
         match a_actors[i].cmp(&b_actors[j]) {
             Ordering::Less => {

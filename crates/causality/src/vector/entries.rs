@@ -166,7 +166,8 @@ impl Entries {
         let (actors, counts) = self.both_mut();
         let mut kept = 0;
         for place in 0..actors.len() {
-            let (actor, count) = (actors[place], counts[place]);
+            let actor = actors[place];
+            let count = counts[place];
             if keep(actor, count) {
                 (actors[kept], counts[kept]) = (actor, count);
                 kept += 1;

@@ -29,7 +29,8 @@ fn merge_few<const N: usize>(
     let same = (0..N).fold(0, |bits, place| bits | (actors[place] ^ theirs.actors[place])) == 0;
     if same {
         // A slice of fixed length, so that the loops have no end to look for.
-        let (mut mine, mut others) = ([0; N], [0; N]);
+        let mut mine = [0; N];
+        let mut others = [0; N];
         mine.copy_from_slice(&counts[..N]);
         others.copy_from_slice(&theirs.counts[..N]);
         merge_counts(&mut mine, &others);

@@ -62,7 +62,8 @@ impl VersionVector {
     ///
     /// [`Error::TooManyActors`], or [`Error::Exhausted`] for a count above [`COUNT_MAX`](Self::COUNT_MAX).
     pub fn from_counts(counts: impl IntoIterator<Item = (StoreId, u64)>) -> Result<Self, Error> {
-        let (mut vector, mut rest) = (Self::new(), Vec::new());
+        let mut vector = Self::new();
+        let mut rest = Vec::new();
         for (actor, count) in counts {
             if count > COUNT_MAX {
                 return Err(Error::Exhausted);
@@ -107,7 +108,8 @@ impl VersionVector {
     #[doc(alias("rollback detection"))]
     #[inline]
     pub fn vouch(&self, actor: StoreId, seen: &Self) -> Result<(), Error> {
-        let (known, claimed) = (self.get(actor), seen.get(actor));
+        let known = self.get(actor);
+        let claimed = seen.get(actor);
         if claimed > known { Err(Error::ActorReused { actor, known, claimed }) } else { Ok(()) }
     }
 
@@ -177,7 +179,8 @@ impl VersionVector {
     #[must_use]
     pub fn meet(&self, other: &Self) -> Self {
         let mut both = Entries::new();
-        let (mut place, theirs) = (0, other.0.actors());
+        let mut place = 0;
+        let theirs = other.0.actors();
         for (actor, count) in self.0.iter() {
             while place < theirs.len() && theirs[place] < actor {
                 place += 1;
@@ -197,7 +200,8 @@ impl VersionVector {
     #[must_use]
     pub fn delta_since(&self, base: &Self) -> Self {
         let mut delta = Entries::new();
-        let (mut place, theirs) = (0, base.0.actors());
+        let mut place = 0;
+        let theirs = base.0.actors();
         for (actor, count) in self.0.iter() {
             while place < theirs.len() && theirs[place] < actor {
                 place += 1;
@@ -267,7 +271,8 @@ impl VersionVector {
 
     /// Merges vectors of different actors: counts the new ones, makes room once, and fills it from the back.
     fn merge_walk(&mut self, other: &Self) -> Result<(), Error> {
-        let (theirs, their_counts) = (other.0.actors(), other.0.counts());
+        let theirs = other.0.actors();
+        let their_counts = other.0.counts();
         let more = self.lacking(theirs);
         self.room_for(more)?;
         let mut mine_left = self.len();
@@ -314,8 +319,10 @@ impl VersionVector {
         known: &'a Self,
         start: usize,
     ) -> impl Iterator<Item = (usize, Dot, u64)> + 'a {
-        let (actors, counts) = (self.0.actors(), self.0.counts());
-        let (theirs, their_counts) = (known.0.actors(), known.0.counts());
+        let actors = self.0.actors();
+        let counts = self.0.counts();
+        let theirs = known.0.actors();
+        let their_counts = known.0.counts();
         // The common case, which needs no search.
         let same = start == 0 && actors == theirs;
         let mut near =
@@ -330,7 +337,8 @@ impl VersionVector {
             if theirs.get(near) == Some(&actors[place]) { their_counts[near] } else { 0 }
         };
         (start..actors.len()).filter_map(move |place| {
-            let (count, known) = (counts[place] & COUNT_MAX, known_at(place) & COUNT_MAX);
+            let count = counts[place] & COUNT_MAX;
+            let known = known_at(place) & COUNT_MAX;
             (count > known).then(|| (place, Dot::of(StoreId::new(actors[place]), count), known))
         })
     }
@@ -338,7 +346,8 @@ impl VersionVector {
     /// The number of actors in `theirs` that are absent here.
     pub(super) fn lacking(&self, theirs: &[u128]) -> usize {
         let mine = self.0.actors();
-        let (mut i, mut shared) = (0, 0);
+        let mut i = 0;
+        let mut shared = 0;
         for actor in theirs {
             while i < mine.len() && mine[i] < *actor {
                 i += 1;

@@ -38,7 +38,8 @@ impl<'a> Check<'a> {
         model: &M,
     ) -> Result<Outcome, CheckError> {
         (self.progress)(self.outcome(Finding::Unknown));
-        let (history, budget) = (&self.recorded.history, self.options.budget());
+        let history = &self.recorded.history;
+        let budget = self.options.budget();
         let verdict = match self.options.property() {
             "linearizable" => linearizable(model, history, &budget),
             "sequential" => sequential(model, history, &budget),
@@ -75,7 +76,8 @@ impl<'a> Check<'a> {
     }
 
     fn explain<M: Model<Input = Call, Output = Value>>(&self, model: &M, violation: &Violation) -> Outcome {
-        let (recorded, history) = (self.recorded, &self.recorded.history);
+        let recorded = self.recorded;
+        let history = &self.recorded.history;
         let outcome = |counterexample: &Minimal| {
             // A counterexample lists the operation that cannot be ordered last.
             let blocked = counterexample.operations.last().copied().unwrap_or(violation.blocked);
@@ -127,7 +129,8 @@ impl<'a> Check<'a> {
 
     /// The name, description and operations of each violation of a weaker model.
     fn violations(&self, history: &History) -> Result<Vec<(String, String, Vec<usize>)>, String> {
-        let (property, recorded) = (self.options.property(), self.recorded);
+        let property = self.options.property();
+        let recorded = self.recorded;
         let causality = match property {
             "causal" => Some(Causality::Weak),
             "causal-convergent" => Some(Causality::Convergent),
@@ -210,7 +213,8 @@ fn with_nil_initial<M: Model<Input = Call, Output = Value>>(model: &M, history: 
 
 /// The error for writes whose values are not unique.
 fn duplicate_write_error(recorded: &Recorded, first: usize, second: usize) -> String {
-    let (first, second) = (line(recorded, first), line(recorded, second));
+    let first = line(recorded, first);
+    let second = line(recorded, second);
     if first == second {
         return format!("line {first} writes the initial value; this check requires unique values per key");
     }
@@ -250,7 +254,8 @@ fn difference(recorded: &Recorded, id: usize) -> Option<String> {
         .clone()
         .filter(|(id, _)| operations[*id].returned().is_some_and(|at| at < read.invoked))
         .collect();
-    let (mut unexpected, mut at_least) = (Vec::new(), "");
+    let mut unexpected = Vec::new();
+    let mut at_least = "";
     match read.output().filter(|_| read.call == Call::Read)? {
         Value::Text(text) => {
             // A write may have overwritten any append that was invoked before the write returned.
@@ -260,7 +265,8 @@ fn difference(recorded: &Recorded, id: usize) -> Option<String> {
             });
             let reset = resets.map(|(_, write)| write.returned().unwrap_or(u64::MAX)).max();
             // Pieces usually appear in append order, so the search starts near the last match.
-            let (mut from, mut misses) = (0usize, 0);
+            let mut from = 0usize;
+            let mut misses = 0;
             missing.retain(|(id, piece)| {
                 let Value::Text(piece) = piece else { return false };
                 misses < MISSES_MAX && Some(operations[*id].invoked) > reset && {

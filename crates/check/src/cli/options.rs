@@ -91,7 +91,8 @@ fn duration(text: &str) -> Result<Duration, &'static str> {
 
 fn size(text: &str) -> Result<usize, &'static str> {
     let units = [("k", 10), ("m", 20), ("g", 30), ("t", 40)].into_iter().flat_map(|(prefix, bits)| {
-        let (binary, decimal) = (2f64.powi(bits), 1_000f64.powi(bits / 10));
+        let binary = 2f64.powi(bits);
+        let decimal = 1_000f64.powi(bits / 10);
         [("", binary), ("i", binary), ("ib", binary), ("b", decimal)]
             .map(|(end, bytes)| (format!("{prefix}{end}"), bytes))
     });

@@ -128,11 +128,13 @@ impl Blocks {
         first: u32,
     ) -> Result<usize, Vec<u32>> {
         let from = self.sequence.len() as u32;
-        let (mut finish, mut start) = ((u64::MAX, NONE), (0, NONE));
+        let mut finish = (u64::MAX, NONE);
+        let mut start = (0, NONE);
         if sources.versions[first as usize].writer == NONE {
             finish = (0, NONE);
         }
-        let (mut next, mut count) = (first, 0);
+        let mut next = first;
+        let mut count = 0;
         while next != NONE {
             let version = &sources.versions[next as usize];
             let writer = (version.writer != NONE).then_some(version.writer);

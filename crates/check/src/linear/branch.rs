@@ -52,7 +52,8 @@ impl<M: Model> Search<'_, M> {
     /// Prunes candidates that cannot lead to a valid order, and sorts the most promising first.
     fn rank(&mut self, first: usize, blocked: u32, target: Option<u32>, is_reachable: bool) {
         let wanted = self.prepared.operations[blocked as usize].class;
-        let (mut kept, mut restorer) = (first, None);
+        let mut kept = first;
+        let mut restorer = None;
         for index in first..self.candidates.len() {
             let mut candidate = self.candidates[index];
             let class = self.prepared.operations[candidate.operation as usize].class;
@@ -186,8 +187,8 @@ impl<M: Model> Search<'_, M> {
     fn restorer(&mut self, target: Option<u32>) -> Restorer {
         let Some(target) = target else { return Restorer::Several };
         let returned = self.prepared.operations[target as usize].returned;
-        let (from, to) =
-            (self.prepared.next_arbitrary[self.at as usize], self.prepared.next_arbitrary[returned as usize]);
+        let from = self.prepared.next_arbitrary[self.at as usize];
+        let to = self.prepared.next_arbitrary[returned as usize];
         if to - from > RESTORERS_MAX {
             return Restorer::Several;
         }
@@ -208,7 +209,8 @@ impl<M: Model> Search<'_, M> {
     }
 
     fn add_restorer(&mut self, found: Restorer, operation: u32, target: u32) -> Restorer {
-        let (by, class) = (self.class(operation), self.class(target));
+        let by = self.class(operation);
+        let class = self.class(target);
         let restores = match self.restorers.read(by, class) {
             Some(known) => known != ILLEGAL,
             None => {

@@ -44,7 +44,8 @@ pub(super) fn is_linearization<M: Model>(
     order: &[usize],
 ) -> bool {
     let mut linearized = vec![false; spans.len()];
-    let (mut state, mut now) = (model.initial(), 0);
+    let mut state = model.initial();
+    let mut now = 0;
     for place in order {
         let Some(span) = spans.get(*place).filter(|_| !linearized[*place]) else { return false };
         now = span.invoked.max(now);
@@ -93,8 +94,8 @@ pub(super) fn locate<M: Model>(
     let reads: Vec<usize> =
         (0..last).filter(|place| prepared.effect(returns[*place]) == Effect::Observe).collect();
     let read = bisect(0..reads.len(), |read| is_invalid(reads[read]));
-    let (low, mut high) =
-        (read.checked_sub(1).map_or(0, |read| reads[read] + 1), *reads.get(read).unwrap_or(&last));
+    let low = read.checked_sub(1).map_or(0, |read| reads[read] + 1);
+    let mut high = *reads.get(read).unwrap_or(&last);
     if low < high && is_invalid(high - 1) {
         high = bisect(low..high - 1, is_invalid);
     }

@@ -49,7 +49,9 @@ impl EnqueueOrder {
     ) -> Option<Self> {
         let mut items: FastMap<M::Output, Item> = FastMap::default();
         // The invocation and response events of the dequeues, and the invocations of those with unknown responses.
-        let (mut invoked_events, mut returned_events, mut unknown) = (Vec::new(), Vec::new(), Vec::new());
+        let mut invoked_events = Vec::new();
+        let mut returned_events = Vec::new();
+        let mut unknown = Vec::new();
         for (number, operation) in prepared.operations.iter().enumerate() {
             let class = &prepared.classes[operation.class as usize];
             if class.effect == Effect::Observe {

@@ -149,7 +149,8 @@ impl Seen {
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        let (count, slots) = (self.keys.len() / self.width, self.table.len());
+        let count = self.keys.len() / self.width;
+        let slots = self.table.len();
         vec_bytes(&self.keys) + table_bytes(count, slots / 4 * 3, slots * size_of::<u32>())
     }
 

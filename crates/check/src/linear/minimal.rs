@@ -225,8 +225,10 @@ pub(super) fn last_quiescent_points<M: Model>(
     operations: &[Operation<M::Input, M::Output>],
     items: &[Item],
 ) -> (usize, usize) {
-    let (mut settled, mut quiet) = (0, 0);
-    let (mut returned, mut is_pending) = (0, false);
+    let mut settled = 0;
+    let mut quiet = 0;
+    let mut returned = 0;
+    let mut is_pending = false;
     for (place, item) in items.iter().enumerate() {
         let operation = &operations[item.id];
         if operation.invoked > returned {

@@ -31,7 +31,9 @@ impl<M: Model> Search<'_, M> {
     /// Linearizes the best candidate, or a random one with probability 1 / `one_in`. Returns false if there is none.
     fn choose(&mut self, one_in: usize, rng: &mut Rng) -> bool {
         let Some(frame) = self.frames.last() else { return false };
-        let (at, trail, first) = (frame.at, frame.trail as usize, frame.first as usize);
+        let at = frame.at;
+        let trail = frame.trail as usize;
+        let first = frame.first as usize;
         let count = self.candidates.len() - first;
         if count == 0 {
             return false;

@@ -364,7 +364,8 @@ impl<'a, M: Model> Search<'a, M> {
             }
             let candidate = self.candidates[frame.next as usize];
             frame.next += 1;
-            let (at, trail) = (frame.at, frame.trail as usize);
+            let at = frame.at;
+            let trail = frame.trail as usize;
             self.rewind(at, trail);
             let class = self.prepared.operations[candidate.operation as usize].class;
             if let Some(after) = self.step(self.state, class) {

@@ -112,7 +112,8 @@ impl<'a, M: Model> Shrink<'a, M> {
     /// Projects items that have no order. Long projections are searched only if refuting the items themselves
     /// `needs_search`.
     fn reduce(&mut self, items: &[Item], needs_search: bool) -> Option<Minimal> {
-        let (model, bytes) = (self.model, self.bytes);
+        let model = self.model;
+        let bytes = self.bytes;
         let all = |count| Vec::from_iter((0..count).map(Item::whole));
         let mut left = projected::copy::<M>(self.operations, items);
         let complete = projected::reduce(model, &mut left, |operations| {

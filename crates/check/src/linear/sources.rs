@@ -113,7 +113,8 @@ impl Sources {
     /// Records a read of a version. Returns the writer if this read is the only evidence that it took effect.
     fn record_read(&mut self, times: &[Time], op: u32, version: u32) -> Option<u32> {
         self.seen[op as usize] = version;
-        let (time, own) = (times[op as usize], self.made[op as usize]);
+        let time = times[op as usize];
+        let own = self.made[op as usize];
         let seen = &mut self.versions[version as usize];
         seen.zone = Time { begin: seen.zone.begin.max(time.begin), end: seen.zone.end.min(time.end) };
         let writer = (!seen.took_effect).then_some(seen.writer);
@@ -130,7 +131,8 @@ impl Sources {
         let time = times[op as usize];
         let finished_count = self.completed.partition_point(|(end, _)| *end < time.begin);
         let overwritten = finished_count.checked_sub(1).map_or(0, |last| self.completed[last].1);
-        let (state, own) = (self.needs[op as usize], self.made[op as usize]);
+        let state = self.needs[op as usize];
+        let own = self.made[op as usize];
         [&self.finished, &self.unknown]
             .into_iter()
             .flat_map(move |list| list.before(&self.versions, state, time.end, overwritten))
@@ -161,7 +163,8 @@ impl Sources {
     }
 
     fn best(&self, times: &[Time], op: u32, fits: impl Fn(u32) -> bool) -> Option<u32> {
-        let (time, own) = (times[op as usize], self.made[op as usize]);
+        let time = times[op as usize];
+        let own = self.made[op as usize];
         self.candidates(times, op)
             .take(CANDIDATES_MAX)
             .filter(|version| own == NONE || self.versions[*version as usize].child == NONE)
@@ -222,7 +225,8 @@ impl Sources {
             let made = self.versions[version as usize].made;
             self.effort += times.len();
             let left = self.seen.iter().zip(times).filter(|(seen, _)| **seen == version);
-            let (mut zone, mut is_seen) = (made, false);
+            let mut zone = made;
+            let mut is_seen = false;
             for (_, time) in left {
                 zone = Time { begin: zone.begin.max(time.begin), end: zone.end.min(time.end) };
                 is_seen = true;
@@ -239,7 +243,8 @@ impl Sources {
                 return;
             }
             self.ambiguous.retain(|other| *other != writer);
-            (op, version) = (writer, source);
+            op = writer;
+            version = source;
         }
     }
 }

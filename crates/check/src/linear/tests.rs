@@ -31,7 +31,8 @@ fn random_history<M>(
 where
     M: Model<Input = Call, Output = Value>,
 {
-    let (count, width) = (2 + dice.roll(8), 1 + dice.roll(6));
+    let count = 2 + dice.roll(8);
+    let width = 1 + dice.roll(6);
     let mut state = model.initial();
     (0..count)
         .map(|number| {
@@ -42,7 +43,8 @@ where
                 state = after;
             }
             let time = 10 + number;
-            let (invoked, at) = (time - dice.roll(width), time + dice.roll(width));
+            let invoked = time - dice.roll(width);
+            let at = time + dice.roll(width);
             let reply = if dice.roll(6) == 0 { Reply::Unknown } else { Reply::Returned { at, output } };
             Operation { process: number, key: Value::Nil, call, invoked, reply }
         })
@@ -94,7 +96,8 @@ where
 
 fn describe(history: &[Operation]) -> String {
     let line = |(id, operation): (usize, &Operation)| {
-        let (from, to) = (operation.invoked, operation.returned());
+        let from = operation.invoked;
+        let to = operation.returned();
         format!("\n{id}: {from} to {to:?} {} -> {:?}", operation.call, operation.output())
     };
     history.iter().enumerate().map(line).collect()

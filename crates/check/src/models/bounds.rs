@@ -111,7 +111,8 @@ pub(super) fn concatenations(initial: &Value, operations: Spans<'_, '_>) -> bool
         Call::Write(value) | Call::Cas { new: value, .. } | Call::Append(value) => Some(value),
         _ => None,
     });
-    let (mut pieces, mut is_unique) = (Pieces::default(), Vec::new());
+    let mut pieces = Pieces::default();
+    let mut is_unique = Vec::new();
     for text in set.chain([initial]).filter_map(text).filter(|text| !text.is_empty()) {
         let Some(piece) = pieces.insert(text) else { return false };
         match is_unique.get_mut(piece as usize) {
@@ -215,7 +216,8 @@ pub(super) fn members(operations: Spans<'_, '_>) -> bool {
 }
 
 fn lifetimes<'a>(operations: Spans<'_, 'a>) -> FastMap<&'a Value, Member> {
-    let (mut known, never) = (FastMap::default(), u64::MAX);
+    let mut known = FastMap::default();
+    let never = u64::MAX;
     for span in operations {
         let Call::Add(item) = span.call else { continue };
         let new = Member {

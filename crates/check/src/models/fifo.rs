@@ -122,7 +122,8 @@ impl Fifo {
         let mut first_enqueue = vec![u64::MAX; self.counts.len()];
         let mut unseen = Vec::new();
         for op in &self.enqueues {
-            let (item, (invoked, returned)) = (self.items[*op] as usize, self.times[*op]);
+            let item = self.items[*op] as usize;
+            let (invoked, returned) = self.times[*op];
             first_enqueue[item] = first_enqueue[item].min(invoked);
             unseen.extend((self.counts[item].1 == 0).then_some(returned));
         }
@@ -141,7 +142,8 @@ impl Fifo {
         if !self.unknown.is_empty() {
             return false;
         }
-        let (enqueues, dequeues) = (self.rank_bounds(&self.enqueues), self.rank_bounds(&self.dequeues));
+        let enqueues = self.rank_bounds(&self.enqueues);
+        let dequeues = self.rank_bounds(&self.dequeues);
         enqueues.iter().zip(&dequeues).any(|(enqueues, dequeues)| {
             let from = enqueues.0.iter().zip(&dequeues.0).map(|(enqueue, dequeue)| enqueue.max(dequeue));
             let to = enqueues.1.iter().zip(&dequeues.1).map(|(enqueue, dequeue)| enqueue.min(dequeue));
@@ -247,7 +249,8 @@ impl Remaining {
 
     /// Clears the in-flight set.
     fn reset(&mut self) {
-        (self.first, self.next) = (0, 0);
+        self.first = 0;
+        self.next = 0;
         self.begun.clear();
     }
 
@@ -333,7 +336,8 @@ impl<'a> Run<'a> {
 
     /// The deadlines for the next item's enqueue and for its dequeue.
     fn limits(&mut self) -> (u64, u64) {
-        let (times, is_done) = (&self.queue.times, &self.is_done);
+        let times = &self.queue.times;
+        let is_done = &self.is_done;
         let dequeue = self.dequeues.deadline(times, is_done).min(self.empties.deadline(times, is_done));
         (self.enqueues.deadline(times, is_done).min(dequeue), dequeue)
     }
@@ -376,8 +380,8 @@ impl<'a> Run<'a> {
             let Some(enqueue) = offered.iter().copied().min_by_key(|op| (queue.times[*op].1, *op)) else {
                 continue;
             };
-            let ((enqueue_from, enqueue_to), (dequeue_from, dequeue_to)) =
-                (queue.times[enqueue], queue.times[*dequeue]);
+            let (enqueue_from, enqueue_to) = queue.times[enqueue];
+            let (dequeue_from, dequeue_to) = queue.times[*dequeue];
             let rank = match self.next {
                 Next::Earliest => (enqueue_from.max(dequeue_from), dequeue_to),
                 Next::Middle if !self.trail.is_empty() && self.rng.index(RANDOM_CHOICE_ONE_IN) == 0 => {
@@ -424,7 +428,8 @@ impl<'a> Run<'a> {
     /// Orders each operation as early as possible. Items never dequeued stay in the queue.
     fn order(&self) -> Vec<usize> {
         let times = &self.queue.times;
-        let (mut enqueue, mut dequeue) = (0, 0);
+        let mut enqueue = 0;
+        let mut dequeue = 0;
         let mut order: Vec<(u64, usize, usize)> = Vec::with_capacity(self.is_done.len());
         let is_left = |enqueue: &&usize| !self.is_done[**enqueue] && times[**enqueue].1 != u64::MAX;
         let rest = self.queue.enqueues.iter().filter(is_left).map(|enqueue| (Some(*enqueue), None));

@@ -49,7 +49,8 @@ pub(super) fn list(operations: Spans<'_, '_>) -> Decision {
 
 /// Decides the history of an append-only string that is initially empty.
 pub(super) fn text(operations: Spans<'_, '_>) -> Decision {
-    let (mut longest, mut pieces) = ("", Pieces::default());
+    let mut longest = "";
+    let mut pieces = Pieces::default();
     for span in operations {
         match (span.call, span.output) {
             (Call::Append(Value::Text(text)), _) if pieces.insert(text).is_some() => {}

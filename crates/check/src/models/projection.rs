@@ -55,7 +55,9 @@ fn item<'a>(span: &Span<'a, Call, Value>) -> Option<&'a Value> {
 ///
 /// Returns `None` if there are other updates, or if a read can be split into pieces in several ways.
 pub(super) fn text(operations: Spans<'_, '_>, keeps: &dyn Fn(usize) -> bool) -> Option<Projection<Value>> {
-    let (mut pieces, mut is_kept, mut is_written) = (Pieces::default(), Vec::new(), Vec::new());
+    let mut pieces = Pieces::default();
+    let mut is_kept = Vec::new();
+    let mut is_written = Vec::new();
     let mut kept = Vec::new();
     for (op, span) in operations.iter().enumerate() {
         let is_selected = match span.call {

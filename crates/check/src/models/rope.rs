@@ -72,7 +72,8 @@ impl Rope {
     }
 
     fn same_bytes(&self, other: &Self) -> bool {
-        let (mut own, mut others) = (self.pieces(), other.pieces());
+        let mut own = self.pieces();
+        let mut others = other.pieces();
         let (mut a, mut b): (&[u8], &[u8]) = (&[], &[]);
         loop {
             if a.is_empty() {
@@ -90,7 +91,8 @@ impl Rope {
             if end != other_end {
                 return false;
             }
-            (a, b) = (left, other_left);
+            a = left;
+            b = other_left;
         }
     }
 }

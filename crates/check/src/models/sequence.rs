@@ -36,7 +36,8 @@ impl Sequence {
     pub(super) fn with(&self, item: Value) -> Self {
         let before = self.last.clone();
         let jump = before.as_ref().and_then(|last| {
-            let (near, far) = (&last.jump, last.jump.as_ref().and_then(|jump| jump.jump.as_ref()));
+            let near = &last.jump;
+            let far = last.jump.as_ref().and_then(|jump| jump.jump.as_ref());
             let is_even = last.length - length(near.as_ref()) == length(near.as_ref()) - length(far);
             if is_even { far.cloned() } else { Some(last.clone()) }
         });
@@ -62,7 +63,8 @@ impl Sequence {
 
     /// Whether the last `count` items of both lists are equal. Shared links are not compared.
     pub(super) fn ends_like(&self, other: &Self, count: usize) -> bool {
-        let (mut own, mut others) = (self.last.as_ref(), other.last.as_ref());
+        let mut own = self.last.as_ref();
+        let mut others = other.last.as_ref();
         for _ in 0..count {
             match (own, others) {
                 (Some(a), Some(b)) if Arc::ptr_eq(a, b) => return true,

@@ -14,7 +14,8 @@ pub(super) fn events<'a>(cursor: &mut Cursor<'a>) -> Result<Events<'a>, OffsetEr
     // Most events are longer than `EVENT_BYTES`, so this avoids the copy of a reallocation.
     let mut events = Events { list: Vec::with_capacity(cursor.length() / EVENT_BYTES), skipped: 0 };
     let mut enclosing: Option<(u8, usize)> = None;
-    let (mut has_content, mut is_closed) = (false, false);
+    let mut has_content = false;
+    let mut is_closed = false;
     let mut texts = Texts::new();
     loop {
         cursor.consume(b'\n');
@@ -67,7 +68,8 @@ fn event<'a>(
     texts: &mut Texts<'a>,
     events: &mut Events<'a>,
 ) -> Result<(), OffsetError> {
-    let (offset, index) = (cursor.at, events.list.len());
+    let offset = cursor.at;
+    let index = events.list.len();
     events.list.push(Event::blank(offset));
     let event = &mut events.list[index];
     let mut parsed = ParsedFields::default();

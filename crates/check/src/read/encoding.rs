@@ -75,7 +75,8 @@ fn utf32(bytes: &[u8], unit: fn([u8; 4]) -> u32) -> (Cow<'_, str>, Option<usize>
 }
 
 fn collect(chars: impl Iterator<Item = Option<char>>, is_cut: bool) -> (Cow<'static, str>, Option<usize>) {
-    let (mut text, mut invalid) = (String::new(), None);
+    let mut text = String::new();
+    let mut invalid = None;
     for found in chars {
         invalid = invalid.or(found.is_none().then_some(text.len()));
         text.push(found.unwrap_or(char::REPLACEMENT_CHARACTER));

@@ -16,8 +16,11 @@ use super::texts::Texts;
 
 /// Parses all events: a sequence of objects, or one array of them.
 pub(super) fn events<'a>(cursor: &mut Cursor<'a>) -> Result<Events<'a>, OffsetError> {
-    let (mut events, mut texts) = (Events::default(), Texts::new());
-    let (mut array, mut has_content, mut is_closed) = (None, false, false);
+    let mut events = Events::default();
+    let mut texts = Texts::new();
+    let mut array = None;
+    let mut has_content = false;
+    let mut is_closed = false;
     loop {
         // Lines cut from an array keep their commas.
         cursor.take_while(|byte| is_blank(byte) || byte == b',');
@@ -39,7 +42,8 @@ pub(super) fn events<'a>(cursor: &mut Cursor<'a>) -> Result<Events<'a>, OffsetEr
                 cursor.skip(1);
             }
             (Some(b']'), Some(_)) => {
-                (array, is_closed) = (None, true);
+                array = None;
+                is_closed = true;
                 cursor.skip(1);
             }
             _ => return cursor.expected("an event in braces"),
@@ -54,7 +58,8 @@ fn event<'a>(
     events: &mut Events<'a>,
 ) -> Result<(), OffsetError> {
     let offset = cursor.at;
-    let (mut event, mut parsed) = (Event::blank(offset), ParsedFields::default());
+    let mut event = Event::blank(offset);
+    let mut parsed = ParsedFields::default();
     let expected = |cursor: &Cursor<'_>, what| match cursor.peek() {
         Some(_) => cursor.expected(what),
         None => Err(unfinished(offset, "object")),
@@ -71,7 +76,8 @@ fn event<'a>(
             return expected(cursor, "`:`");
         }
         skip_blank(cursor);
-        let (field, at) = (Field::named(&name), cursor.at);
+        let field = Field::named(&name);
+        let at = cursor.at;
         let found = if field.is_read() {
             shared(cursor, texts)
         } else {
@@ -108,7 +114,8 @@ pub(super) fn value(cursor: &mut Cursor<'_>) -> Result<Value, OffsetError> {
 
 /// Skips a value that need not be valid JSON, as long as its brackets match.
 fn skip_value(cursor: &mut Cursor<'_>) -> Result<(), OffsetError> {
-    let (offset, mut depth) = (cursor.at, 0usize);
+    let offset = cursor.at;
+    let mut depth = 0usize;
     loop {
         match cursor.peek() {
             Some(b'"') if cursor.skip_string() => {}
@@ -142,7 +149,8 @@ struct Strict {
 
 impl Strict {
     fn scan(cursor: &mut Cursor<'_>) -> Self {
-        let (mut strict, mut open) = (Self::default(), Vec::new());
+        let mut strict = Self::default();
+        let mut open = Vec::new();
         loop {
             let at = cursor.at;
             let in_string = matches!(open.last(), Some((_, "string")));

@@ -50,7 +50,8 @@ pub(super) fn values(text: &str) -> impl Iterator<Item = Cursor<'_>> {
     lines(text).filter_map(move |line| {
         let (name, kind, rest) = line.find(&names)?;
         names.insert(name);
-        let (value, mut cursor) = (word(rest).1, Cursor::new(line.text));
+        let value = word(rest).1;
+        let mut cursor = Cursor::new(line.text);
         cursor.skip(line.text.len() - value.len());
         matches!(kind, EventKind::Invoke | EventKind::Ok).then_some(cursor)
     })
@@ -115,7 +116,8 @@ impl<'a> Line<'a> {
                     return Some((name, kind, after));
                 }
             }
-            (name, rest) = (next, after);
+            name = next;
+            rest = after;
         }
         None
     }
@@ -159,7 +161,8 @@ impl<'a> Line<'a> {
 
     /// Fails if this line, in which no event was found, looks like a damaged event or one of another format.
     fn reject_malformed(&self, names: &BTreeSet<&str>) -> Result<(), OffsetError> {
-        let (line, (first, rest)) = (self.whole(), word(self.message()));
+        let line = self.whole();
+        let (first, rest) = word(self.message());
         let (second, after) = word(rest);
         let is_type = |word: &str| EventKind::of(word).is_some();
         let is_logged = self.message().len() < line.len();

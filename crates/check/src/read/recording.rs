@@ -96,7 +96,8 @@ impl<'a> Recording<'a> {
     }
 
     pub(super) fn lines(&self, offsets: &[u32]) -> Vec<u32> {
-        let (mut line, mut from) = (1, 0);
+        let mut line = 1;
+        let mut from = 0;
         let mut lines: Vec<u32> = Vec::with_capacity(offsets.len());
         let mut ends: Vec<u32> = Vec::new();
         for offset in offsets {
@@ -124,7 +125,8 @@ impl<'a> Recording<'a> {
     }
 
     pub(super) fn bad(&self, event: &Event<'_>, value: &Value, expected: &'static str) -> ReadError {
-        let (function, value) = (event.function.to_string(), calls::shortened(value));
+        let function = event.function.to_string();
+        let value = calls::shortened(value);
         self.error(event, ReadErrorKind::BadValue { function, value, expected })
     }
 }

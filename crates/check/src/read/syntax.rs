@@ -82,7 +82,8 @@ fn element(cursor: &mut Cursor<'_>, depth: u32) -> Result<(), OffsetError> {
 
 /// Returns the text of each item.
 fn collection<'a>(cursor: &mut Cursor<'a>, close: u8, depth: u32) -> Result<Vec<&'a str>, OffsetError> {
-    let (start, mut items) = (cursor.at, Vec::new());
+    let start = cursor.at;
+    let mut items = Vec::new();
     cursor.skip(1);
     while skip_blank(cursor, depth)?.ok_or_else(|| unfinished(start, "collection"))? != close {
         let at = cursor.at;

@@ -33,11 +33,13 @@ type Timed<'e, 'a> = (Option<i128>, &'e Event<'a>);
 /// no process spans, is the start of another file.
 fn is_jitter(timed: &[Timed<'_, '_>]) -> bool {
     let last: FastMap<&Value, usize> = timed.iter().map(|(_, event)| &event.process).zip(0..).collect();
-    let (mut before, mut spanned) = (None, 0);
+    let mut before = None;
+    let mut spanned = 0;
     timed.iter().enumerate().all(|(place, (time, event))| {
         let step = before.zip(*time).map_or(0, |(before, time)| before - time);
         let is_fine = step <= 0 || (step < NANOS && spanned >= place);
-        (before, spanned) = (time.or(before), spanned.max(last[&event.process]));
+        before = time.or(before);
+        spanned = spanned.max(last[&event.process]);
         is_fine
     })
 }
@@ -63,7 +65,8 @@ fn sorted<'e, 'a>(mut timed: Vec<Timed<'e, 'a>>) -> Result<Vec<&'e Event<'a>>, O
     for tie in timed.chunk_by_mut(|a, b| a.0 == b.0).filter(|tie| tie.len() > 1) {
         // Operations that meet at one time overlap, so invocations go first. A process that completes one operation
         // and invokes another must keep its order, and there is room for only one such process in the middle.
-        let (mut completed, mut middle) = (FastMap::default(), None);
+        let mut completed = FastMap::default();
+        let mut middle = None;
         for (_, event) in &*tie {
             let process = &event.process;
             if event.kind != EventKind::Invoke {
@@ -102,12 +105,14 @@ fn date(text: &str) -> Option<i128> {
     let [_, _, _, _, b'-' | b'/', _, _, _, _, _, b'T' | b' ', _, _, b':', ..] = text.as_bytes() else {
         return None;
     };
-    let (month, day) = (number(text, 5, 7)?, number(text, 8, 10)?);
+    let month = number(text, 5, 7)?;
+    let day = number(text, 8, 10)?;
     // With years that start in March, the leap day is the last.
     let year = number(text, 0, 4)? - i128::from(month < 3);
     let days = year * 365 + year / 4 - year / 100 + year / 400 + (153 * ((month + 9) % 12) + 2) / 5 + day;
     let minutes = (days * 24 + number(text, 11, 13)?) * 60 + number(text, 14, 16)?;
-    let (seconds, rest) = (number(text, 17, 19)?, &text[19..]);
+    let seconds = number(text, 17, 19)?;
+    let rest = &text[19..];
     let (fraction, zone) = rest.strip_prefix(['.', ',']).map_or((0, rest), billionths);
     let offset = || {
         let minutes =

@@ -40,7 +40,8 @@ impl Recording<'_> {
     /// or timestamps that give no order.
     pub fn transactions(&self, workload: Workload) -> Result<Transactions, ReadError> {
         let mut processes = Processes::default();
-        let (mut transactions, mut offsets) = (Vec::new(), Vec::new());
+        let mut transactions = Vec::new();
+        let mut offsets = Vec::new();
         let mut begun: Vec<&Event<'_>> = Vec::new();
         let is_paired = self.has_invocations();
         let mut completed: FastMap<u64, u64> = FastMap::default();
@@ -104,7 +105,8 @@ impl Recording<'_> {
         if self.nil_read == NilRead::Nothing && workload == Workload::RwRegister {
             accesses.retain(|access| !matches!(access, Access::Read { value: Value::Nil, .. }));
         }
-        (transaction.accesses, transaction.status) = (accesses, Status::Committed { at });
+        transaction.accesses = accesses;
+        transaction.status = Status::Committed { at };
         Ok(())
     }
 

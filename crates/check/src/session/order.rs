@@ -38,7 +38,8 @@ impl<'a> Order<'a> {
         // When each version was first acknowledged or read.
         let mut seen = vec![NEVER; writes.len()];
         for step in steps.filter(|step| step.is_known && *step.value != Value::Nil) {
-            let (guarantee, id) = (Guarantee::NoThinAir, step.id);
+            let guarantee = Guarantee::NoThinAir;
+            let id = step.id;
             match this.position(step) {
                 Some(version) => seen[version] = seen[version].min(step.time),
                 None => this.broken.push(BrokenGuarantee { guarantee, first: id, second: id, seen: None }),

@@ -104,7 +104,8 @@ impl<'a> Lists<'a> {
                     Access::Append { value, .. } | Access::Write { value, .. } => {
                         let writer = Writer { transaction: id, is_last: true, place: usize::MAX };
                         if list.writers.insert(value, writer).is_some() {
-                            (list.is_unordered, list.is_repeated) = (true, true);
+                            list.is_unordered = true;
+                            list.is_repeated = true;
                         } else if let Some(before) = last.insert(number, value) {
                             if let Some(writer) = list.writers.get_mut(before) {
                                 writer.is_last = false;
@@ -304,7 +305,8 @@ impl<'a> Lists<'a> {
             let all = self.transactions[id].accesses.iter().filter_map(Access::written);
             all.filter(|(other, _)| *other == key).map(|(_, item)| (list.writers[item].place, item))
         };
-        let ((_, earlier), (place, later)) = (appended(first).min()?, appended(second).max()?);
+        let (_, earlier) = appended(first).min()?;
+        let (place, later) = appended(second).max()?;
         let how = if place < longest.len() { "before" } else { "and not yet" };
         Some((reader, format!("read {earlier} {how} {later} in {key}")))
     }

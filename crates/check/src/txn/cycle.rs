@@ -147,7 +147,8 @@ impl Search<'_> {
     fn single(&self, component: &[u32], effort: &mut u64) -> Option<Vec<Step>> {
         let plain = View { kind: AnomalyKind::GSingle, ..self.view };
         for (from, edge, to) in self.marked(component) {
-            let (from, to) = (self.view.node(from), self.view.node(to));
+            let from = self.view.node(from);
+            let to = self.view.node(to);
             let cycle = self.close_cycle(plain, (from, edge, to), effort);
             if cycle.is_some() || *effort == 0 {
                 return cycle;

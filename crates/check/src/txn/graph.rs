@@ -70,7 +70,8 @@ impl Graph {
         let mut both: Vec<usize> = before.iter().map(|(node, _)| *node).filter(is_after).collect();
         both.sort_unstable();
         both.dedup();
-        let (all, others) = (self.hubs(1), self.hubs(1));
+        let all = self.hubs(1);
+        let others = self.hubs(1);
         for node in &after {
             self.add(all, *node, Kind::Hub, key);
             if both.binary_search(node).is_err() {
@@ -79,7 +80,8 @@ impl Graph {
         }
         // A node on both sides must not reach itself. Two chains of hubs connect it to the others on its left and on
         // its right.
-        let (left, right) = (self.hubs(both.len()), self.hubs(both.len()));
+        let left = self.hubs(both.len());
+        let right = self.hubs(both.len());
         for (place, node) in both.iter().enumerate() {
             self.add(left + place, *node, Kind::Hub, key);
             self.add(right + place, *node, Kind::Hub, key);

@@ -103,7 +103,8 @@ pub(super) fn unique(
     level: Isolation,
     budget: &Budget,
 ) -> Found {
-    let (has_snapshots, ordering) = (level < Isolation::Serializable, level.ordering());
+    let has_snapshots = level < Isolation::Serializable;
+    let ordering = level.ordering();
     let rules = Rules { has_snapshots, ordering, hint: None };
     if ordering == Ordering::RealTime {
         return search(transactions, workload, rules, budget);

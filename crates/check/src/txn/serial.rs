@@ -61,7 +61,8 @@ pub(super) fn exhaustive(
             Status::Aborted => Reply::Failed,
             Status::Unknown => Reply::Unknown,
         };
-        let (process, call) = (transaction.process, transaction.accesses.clone());
+        let process = transaction.process;
+        let call = transaction.accesses.clone();
         Operation { process, key: objects.group(transaction), call, invoked, reply }
     };
     let history: History<Vec<Access>, Vec<Access>> = transactions.iter().map(operation).collect();

@@ -145,9 +145,11 @@ impl Replay<'_> {
 
     /// Finds an event that must precede the one at `top` of the stack, with the write order that requires it.
     fn blocker(&mut self, top: usize) -> Option<(usize, Option<Pair>)> {
-        let (problem, frame) = (self.problem, &mut self.stack[top]);
+        let problem = self.problem;
+        let frame = &mut self.stack[top];
         let is_pending = |event: usize| !matches!(self.places[event], State::Done(_));
-        let (event, id) = (frame.event, problem.transaction(frame.event));
+        let event = frame.event;
+        let id = problem.transaction(frame.event);
         while let Some(&before) = problem.before[event].get(frame.passed) {
             if is_pending(before) {
                 return Some((before, None));
@@ -165,8 +167,8 @@ impl Replay<'_> {
             if let Some(holder) = self.locks[key].filter(|holder| *holder != id) {
                 return Some((problem.commit(holder), Some((holder, id))));
             }
-            let (version, served) =
-                (&problem.versions[self.current[key]], &mut self.served[self.current[key]]);
+            let version = &problem.versions[self.current[key]];
+            let served = &mut self.served[self.current[key]];
             let reason = version.writer.map(|writer| (writer, id));
             if let Some(updater) = version.updater.filter(|updater| *updater != id) {
                 return Some((problem.commit(updater), reason));
@@ -199,7 +201,8 @@ impl Replay<'_> {
     /// Undoes the last event.
     fn undo(&mut self) {
         let Some((event, next)) = self.trail.pop() else { return };
-        let (problem, id) = (self.problem, self.problem.transaction(event));
+        let problem = self.problem;
+        let id = self.problem.transaction(event);
         (self.places[event], self.next) = (State::Waiting, next);
         for written in problem.writes[id].iter().rev() {
             let key = problem.versions[*written].key;

@@ -45,7 +45,8 @@ impl<T> CausalBuffer<T> {
             list.compact(&mut vector)?;
             Ok(vector)
         };
-        let (reached, mine) = (advanced(&self.reached)?, advanced(&self.delivered)?);
+        let reached = advanced(&self.reached)?;
+        let mine = advanced(&self.delivered)?;
         self.install(reached, mine, list, delivered)
     }
 
@@ -65,7 +66,9 @@ impl<T> CausalBuffer<T> {
         }
         self.ready.retain(|message| stays(message.dot));
         self.retain_waiting(stays);
-        (self.reached, self.delivered, self.retired) = (reached, delivered, retired);
+        self.reached = reached;
+        self.delivered = delivered;
+        self.retired = retired;
         let actors: Vec<StoreId> = self.lacking.keys().copied().collect();
         self.wake(actors);
         Ok(())

@@ -239,7 +239,8 @@ impl<T> CausalBuffer<T> {
     /// ```
     pub fn poll(&mut self) -> Option<CausalMessage<T>> {
         let message = self.ready.pop_front()?;
-        let (actor, counter) = (message.dot.actor(), message.dot.counter());
+        let actor = message.dot.actor();
+        let counter = message.dot.counter();
         self.delivered.raise(actor, counter).expect("it was reached, and all that was reached fits");
         Some(message)
     }
@@ -255,8 +256,11 @@ impl<T> CausalBuffer<T> {
         if delivered.len() > config.actors_max {
             return Err(Error::TooManyActors { limit: config.actors_max });
         }
-        let (reached, retired) = (delivered.clone(), Retired::new());
-        let (ready, waiting, lacking) = (VecDeque::new(), BTreeMap::new(), BTreeMap::new());
+        let reached = delivered.clone();
+        let retired = Retired::new();
+        let ready = VecDeque::new();
+        let waiting = BTreeMap::new();
+        let lacking = BTreeMap::new();
         Ok(Self { actor, config, delivered, reached, ready, waiting, lacking, retired, frozen: false })
     }
 
@@ -287,7 +291,8 @@ impl<T> CausalBuffer<T> {
 
     /// Validates a message and returns its first unmet dependency.
     fn check(&self, message: &CausalMessage<T>) -> Result<Option<Lack>, Error> {
-        let (sender, clock) = (message.dot.actor(), &message.clock);
+        let sender = message.dot.actor();
+        let clock = &message.clock;
         if self.frozen && self.reached.is_retired(sender) {
             return Err(Error::Retired { actor: sender });
         }
@@ -300,7 +305,8 @@ impl<T> CausalBuffer<T> {
         }
         let mut first = None;
         for (place, last, reached) in self.beyond(message, 0) {
-            let (claimed, limit) = (last.counter(), reached.saturating_add(self.config.ahead_max));
+            let claimed = last.counter();
+            let limit = reached.saturating_add(self.config.ahead_max);
             if claimed > limit {
                 return Err(Error::TooFarAhead { actor: last.actor(), claimed, limit });
             }
@@ -328,7 +334,8 @@ impl<T> CausalBuffer<T> {
     }
 
     fn reach(&mut self, message: CausalMessage<T>) {
-        let (actor, counter) = (message.dot.actor(), message.dot.counter());
+        let actor = message.dot.actor();
+        let counter = message.dot.counter();
         self.reached.raise(actor, counter).expect("there was room for its sender when it was taken in");
         self.ready.push_back(message);
     }

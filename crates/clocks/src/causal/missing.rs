@@ -22,7 +22,8 @@ impl<T> CausalBuffer<T> {
         for message in self.waiting.values() {
             for (_, last, reached) in self.beyond(message, 0) {
                 // The message itself has arrived.
-                let (actor, last) = (last.actor(), last.counter() - u64::from(last == message.dot));
+                let actor = last.actor();
+                let last = last.counter() - u64::from(last == message.dot);
                 if last == reached {
                     continue;
                 }
@@ -79,7 +80,9 @@ impl Missing {
     /// [`Error::Malformed`] if the input is not 32 bytes, or the range is empty or outside 1 to 2⁶² - 1.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Error> {
         let mut reader = Reader::new("a range of missing messages", bytes);
-        let (actor, first, last) = (reader.store()?, reader.u64()?, reader.u64()?);
+        let actor = reader.store()?;
+        let first = reader.u64()?;
+        let last = reader.u64()?;
         if first == 0 || first > last || last > VersionVector::COUNT_MAX {
             return Err(reader.malformed("sequence number range is empty or out of bounds"));
         }

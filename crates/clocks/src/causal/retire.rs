@@ -31,7 +31,8 @@ impl<T> CausalBuffer<T> {
         self.fits(&reached, None)?;
         let mut delivered = self.delivered.clone();
         let count = delivered.retire(actor)?;
-        (self.reached, self.delivered) = (reached, delivered);
+        self.reached = reached;
+        self.delivered = delivered;
         Ok(count)
     }
 
@@ -71,7 +72,8 @@ impl<T> CausalBuffer<T> {
     /// - [`Error::TooManyActors`] if the list would exceed its limit.
     pub fn compact(&mut self, retired: &Retired) -> Result<usize, Error> {
         self.none_ready(|actor| retired.contains(actor))?;
-        let (mut reached, mut delivered) = (self.reached.clone(), self.delivered.clone());
+        let mut reached = self.reached.clone();
+        let mut delivered = self.delivered.clone();
         let dropped = retired.compact(&mut reached)?;
         retired.compact(&mut delivered)?;
         let mut list = self.retired.clone();

@@ -218,7 +218,8 @@ impl<S: TimeSource> HybridClock<S> {
     /// [`Error::Leap`] if the wall clock is more than [`HybridConfig::leap_max`] past the current bound. On a node's
     /// first start there is no bound to compare with, so check its clock beforehand.
     pub fn propose_bound(&self, ahead: Duration) -> Result<BoundProposal, Error> {
-        let (wall, bound) = (self.wall(), self.bound.load(Ordering::Acquire));
+        let wall = self.wall();
+        let bound = self.bound.load(Ordering::Acquire);
         if bound != 0 && wall.saturating_sub(bound) > self.leap {
             return Err(Error::Leap {
                 wall: HybridStamp::from_u64(wall),
@@ -242,7 +243,8 @@ impl<S: TimeSource> HybridClock<S> {
     }
 
     fn starting(source: S, config: HybridConfig, last: u64, bound: u64) -> Self {
-        let (drift, leap) = (raw(config.drift_max).max(raw(Duration::from_millis(1))), raw(config.leap_max));
+        let drift = raw(config.drift_max).max(raw(Duration::from_millis(1)));
+        let leap = raw(config.leap_max);
         // A corrupt bound of `u64::MAX` would otherwise be issued repeatedly.
         let bound = bound.min(u64::MAX - 1);
         Self { last: Alone::new(last), bound: AtomicU64::new(bound), drift, leap, source }

@@ -40,7 +40,8 @@ impl Events {
         if other.within(self) {
             return self.check_room(id);
         }
-        let (mine, received) = (max(&self.0), max(&other.0));
+        let mine = max(&self.0);
+        let received = max(&other.0);
         let limit = (mine + STEP_MAX).min(EVENTS_MAX - 1);
         if received > limit.max(mine) {
             return Err(Error::StepTooFar { received, limit });
@@ -104,7 +105,8 @@ impl Events {
     /// Follows `id` towards its leaf at `target`, as far as the tree goes. Adds `more` to the size of each inner node
     /// on the path.
     fn descend(&mut self, id: &[u32], target: usize, more: u32) -> Goal {
-        let (mut id_at, mut goal) = (0, Goal { at: 0, events: self.0[0].events, way: Vec::new() });
+        let mut id_at = 0;
+        let mut goal = Goal { at: 0, events: self.0[0].events, way: Vec::new() };
         while id[id_at] != ALL {
             let left = id_at + 1;
             let right = left + id[left].max(1) as usize;
@@ -177,7 +179,8 @@ fn children(node: &[Node]) -> (&[Node], &[Node]) {
 
 /// Whether `a`, offset by `a_base`, is nowhere above `b`, offset by `b_base`.
 fn within(a: &[Node], a_base: u64, b: &[Node], b_base: u64) -> bool {
-    let (a_events, b_events) = (a_base + a[0].events, b_base + b[0].events);
+    let a_events = a_base + a[0].events;
+    let b_events = b_base + b[0].events;
     // A node's own count is the minimum of its subtree.
     if a_events > b_events {
         return false;
@@ -195,9 +198,11 @@ fn within(a: &[Node], a_base: u64, b: &[Node], b_base: u64) -> bool {
 
 /// Writes the higher of `a` and `b` everywhere, relative to `base`.
 fn join(a: &[Node], a_base: u64, b: &[Node], b_base: u64, base: u64, out: &mut Vec<Node>) {
-    let (a_events, b_events) = (a_base + a[0].events, b_base + b[0].events);
+    let a_events = a_base + a[0].events;
+    let b_events = b_base + b[0].events;
     // A leaf that does not exceed the other tree's minimum changes nothing.
-    let (a_hides, b_hides) = (a.len() == 1 && a_events <= b_events, b.len() == 1 && b_events <= a_events);
+    let a_hides = a.len() == 1 && a_events <= b_events;
+    let b_hides = b.len() == 1 && b_events <= a_events;
     if a_hides || b_hides {
         let (node, events) = if a_hides { (b, b_events) } else { (a, a_events) };
         out.push(Node { events: events - base, ..node[0] });
@@ -206,7 +211,8 @@ fn join(a: &[Node], a_base: u64, b: &[Node], b_base: u64, base: u64, out: &mut V
     let at = out.len();
     let least = a_events.min(b_events);
     out.push(leaf(least - base));
-    let ((a_left, a_right), (b_left, b_right)) = (halves(a), halves(b));
+    let (a_left, a_right) = halves(a);
+    let (b_left, b_right) = halves(b);
     join(a_left, a_events, b_left, b_events, least, out);
     join(a_right, a_events, b_right, b_events, least, out);
     close(out, at);
@@ -251,7 +257,8 @@ fn fills(id: &[u32], node: &[Node]) -> bool {
     if id[0] == ALL {
         return true;
     }
-    let ((id_left, id_right), (left, right)) = (id_children(id), children(node));
+    let (id_left, id_right) = id_children(id);
+    let (left, right) = children(node);
     fills(id_left, left)
         || fills(id_right, right)
         || (id_left[0] == ALL && left[0].events < right[0].events)
@@ -266,7 +273,8 @@ fn fill(id: &[u32], node: &[Node], out: &mut Vec<Node>) {
     if id[0] == ALL {
         return out.push(leaf(max(node)));
     }
-    let ((id_left, id_right), (left, right)) = (id_children(id), children(node));
+    let (id_left, id_right) = id_children(id);
+    let (left, right) = children(node);
     let at = out.len();
     out.push(leaf(node[0].events));
     if id_left[0] == ALL {

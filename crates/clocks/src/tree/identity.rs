@@ -36,7 +36,8 @@ impl Identity {
     /// Splits this identity into two disjoint ones.
     pub(super) fn split(&self) -> Result<(Self, Self), Error> {
         // Descend to the first node that can be split. Everything beside the path belongs to other clocks.
-        let (mut node, mut way) = (self.0.as_slice(), Vec::new());
+        let mut node = self.0.as_slice();
+        let mut way = Vec::new();
         while node.len() > 1 {
             let (left, right) = children(node);
             match (left[0], right[0]) {
@@ -128,7 +129,8 @@ fn sum(a: &[u32], b: &[u32], out: &mut Vec<u32>) -> Result<(), Error> {
         (_, NONE) => out.extend_from_slice(a),
         (ALL, _) | (_, ALL) => return Err(Error::Overlap),
         _ => {
-            let ((a_left, a_right), (b_left, b_right)) = (children(a), children(b));
+            let (a_left, a_right) = children(a);
+            let (b_left, b_right) = children(b);
             let at = out.len();
             out.push(0);
             sum(a_left, b_left, out)?;

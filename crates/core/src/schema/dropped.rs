@@ -139,8 +139,8 @@ impl Dropped {
         } else if self.schema.is_strict {
             return Err(self.to_string());
         }
-        let (name, mut reported) =
-            (core::any::type_name::<T>(), REPORTED.lock().unwrap_or_else(PoisonError::into_inner));
+        let name = core::any::type_name::<T>();
+        let mut reported = REPORTED.lock().unwrap_or_else(PoisonError::into_inner);
         let known = reported.len();
         reported.extend(self.fields.iter().map(|field| (name, field.clone())).take(REPORTS_MAX - known));
         if reported.len() > known {

@@ -34,7 +34,8 @@ impl<S: Default + Send + Sync + 'static> MemoryView<S> {
     ) -> Self {
         let handler = Arc::new(handler);
         self.handlers.push(Arc::new(move |commit| {
-            let (events, handler) = (commit.events_of::<A>()?, handler.clone());
+            let events = commit.events_of::<A>()?;
+            let handler = handler.clone();
             Ok(Box::new(move |state| events.into_iter().for_each(|event| handler(state, commit, event))))
         }));
         self

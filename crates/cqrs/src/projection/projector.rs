@@ -57,7 +57,8 @@ impl Projector {
     pub fn start_named(store: &EventStore, name: &str, projection: impl Projection) -> Self {
         let publisher = Publisher::new(ProjectorStatus::default());
         let observer = publisher.observer();
-        let ((rebuilds, requests), (cancel, cancelled)) = (mpsc::channel(1), watch::channel(()));
+        let (rebuilds, requests) = mpsc::channel(1);
+        let (cancel, cancelled) = watch::channel(());
         let outages = report_outages([store.availability(), projection.availability()], publisher.clone());
         let feed = Feed {
             name: name.into(),
@@ -198,7 +199,8 @@ async fn cancellation(mut signal: watch::Receiver<()>) {
 /// Publishes an outage while either source reports one. It never returns.
 async fn report_outages(sources: [Availability; 2], publisher: Publisher<ProjectorStatus, ProjectorEvent>) {
     let numbered = sources.into_iter().enumerate().map(|(index, source)| source.map(move |it| (index, it)));
-    let (mut reports, mut errors) = (stream::select_all(numbered).chain(stream::pending()), [None, None]);
+    let mut reports = stream::select_all(numbered).chain(stream::pending());
+    let mut errors = [None, None];
     while let Some((index, result)) = reports.next().await {
         if errors[index].is_some() == result.is_err() {
             continue;
@@ -236,7 +238,8 @@ impl<P: Projection> Feed<P> {
     ) -> Result<(), Error> {
         let mut changes = self.store.changes();
         let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX, Jitter::None, Rng::from_seed(0));
-        let (mut limit, mut requested) = (BATCH_MAX, pin!(shutdown.requested()));
+        let mut limit = BATCH_MAX;
+        let mut requested = pin!(shutdown.requested());
         loop {
             changes.mark_unchanged();
             let step = self.observed_step(limit).await;
@@ -277,9 +280,11 @@ impl<P: Projection> Feed<P> {
     }
 
     async fn reset(&mut self) -> Result<(), Error> {
-        (self.versions, self.target) = (Versions::default(), None);
+        self.versions = Versions::default();
+        self.target = None;
         self.publisher.update_status(|status| {
-            let (store_error, outage) = (status.store_error.take(), status.outage.take());
+            let store_error = status.store_error.take();
+            let outage = status.outage.take();
             *status = ProjectorStatus { store_error, outage, ..Default::default() };
             true
         });
@@ -299,7 +304,8 @@ impl<P: Projection> Feed<P> {
         };
         publisher.update_status(|status| {
             let changed = status.is_stalled || status.error.is_some() || result.is_err();
-            (status.is_stalled, status.error) = (false, result.clone().err());
+            status.is_stalled = false;
+            status.error = result.clone().err();
             changed
         });
         result
@@ -352,7 +358,8 @@ impl<P: Projection> Feed<P> {
         let is_caught_up = self.target.is_some_and(|target| position >= target);
         self.publisher.update_status(|status| {
             let changed = (status.position, status.is_caught_up) != (position, is_caught_up);
-            (status.position, status.is_caught_up) = (position, is_caught_up);
+            status.position = position;
+            status.is_caught_up = is_caught_up;
             changed
         });
         #[cfg(feature = "metrics")]

@@ -45,12 +45,15 @@ impl Versions {
 
 /// Finds the stream's previous commit by bisection, because a store reads only forwards.
 async fn version_before(store: &EventStore, commit: &Commit) -> Result<u64, Error> {
-    let (mut low, mut high, mut version) = (1, commit.position(), 0);
+    let mut low = 1;
+    let mut high = commit.position();
+    let mut version = 0;
     while low < high {
         let middle = low.midpoint(high);
         match store.read_stream(commit.stream(), middle, 1).await?.pop() {
             Some(found) if (middle..high).contains(&found.position()) => {
-                (low, version) = (found.position() + 1, found.version());
+                low = found.position() + 1;
+                version = found.version();
             }
             _ => high = middle,
         }

@@ -45,7 +45,8 @@ impl Database {
     ///
     /// Several processes can open it. A write waits up to 5 s for that of another connection.
     pub async fn open(path: impl AsRef<Path>) -> Result<Self, Error> {
-        let (path, start) = (path.as_ref().to_owned(), Instant::now());
+        let path = path.as_ref().to_owned();
+        let start = Instant::now();
         let connection = blocking(move || Connection::open(path).map_err(not_done)).await?;
         let shared = Arc::new(Mutex::new(connection));
         loop {

@@ -120,7 +120,8 @@ impl View {
         timeout: Duration,
         mut query: impl FnOnce(&Connection) -> Result<T, BoxError> + Send + 'static,
     ) -> Result<T, Error> {
-        let (start, mut pause) = (Instant::now(), PAUSE_MIN);
+        let start = Instant::now();
+        let mut pause = PAUSE_MIN;
         loop {
             let name = self.name.clone();
             let attempt = self.database.read(move |transaction| {
@@ -167,7 +168,8 @@ impl Projection for View {
     }
 
     async fn apply(&mut self, after: Checkpoint, commits: &[Commit]) -> Result<(), Error> {
-        let (view, commits) = (self.clone(), commits.to_vec());
+        let view = self.clone();
+        let commits = commits.to_vec();
         let apply = move |transaction: &Transaction<'_>| {
             if load(transaction, &view.name)? != Some(after) {
                 return Ok(());

@@ -81,7 +81,8 @@ impl Backend for Memory {
             return Ok(None);
         };
         let marker = erasure.marker(last.version())?;
-        let (keys, prefix) = (erasure.keys(), erasure.key_prefix());
+        let keys = erasure.keys();
+        let prefix = erasure.key_prefix();
         values.retain(|key, _| !keys.contains(key) && !key.starts_with(&prefix));
         if last.is_erasure() {
             return Ok(Some(last.position()));

@@ -214,8 +214,8 @@ impl EventStore {
         stream: &StreamId,
         checkpoint: Checkpoint,
     ) -> Result<Option<Commit>, Error> {
-        let (position, is_named) =
-            (checkpoint.position(), |commit: &Commit| commit.checkpoint() == checkpoint);
+        let position = checkpoint.position();
+        let is_named = |commit: &Commit| commit.checkpoint() == checkpoint;
         if let Some(commit) = self.read_stream(stream, position, 1).await?.pop().filter(is_named) {
             return Ok(Some(commit));
         }

@@ -48,7 +48,8 @@ async fn disconnected_watch(scene: &mut Scene<'_>) -> Step<Watch> {
 }
 
 pub(super) async fn fields_and_health_reach_the_watch(scene: &mut Scene<'_>) -> Step {
-    let (mut watch, service) = (scene.watch()?, scene.service.clone());
+    let mut watch = scene.watch()?;
+    let service = scene.service.clone();
     let first = instance(1).with_weight(7).with_priority(2).with_zone("z").with_metadata("k\"", "v\n");
     let first = first.with_health(Health::Unhealthy);
     let registration = scene.register(&service, first.clone()).await?;
@@ -76,7 +77,8 @@ pub(super) async fn names_are_data(scene: &mut Scene<'_>) -> Step {
 
 pub(super) async fn lost_lease_expires_and_registers_again(scene: &mut Scene<'_>) -> Step {
     let link = Arc::new(Breakable { provider: scene.registrar()?, broken: AtomicBool::new(false) });
-    let (mut watch, ttl) = (scene.watch()?, scene.harness.ttl());
+    let mut watch = scene.watch()?;
+    let ttl = scene.harness.ttl();
     let registrar = Discovery::from(link.clone() as Arc<dyn Provider>);
     let registration = registrar.register(&scene.service, instance(1), ttl).await?;
     scene.expect(&mut watch, &[1]).await?;
@@ -89,7 +91,9 @@ pub(super) async fn lost_lease_expires_and_registers_again(scene: &mut Scene<'_>
 }
 
 pub(super) async fn later_registration_takes_the_id(scene: &mut Scene<'_>) -> Step {
-    let (mut watch, service, ttl) = (scene.watch()?, scene.service.clone(), scene.harness.ttl());
+    let mut watch = scene.watch()?;
+    let service = scene.service.clone();
+    let ttl = scene.harness.ttl();
     let mut registrations = Vec::new();
     for host in 1..=3 {
         registrations
@@ -107,7 +111,9 @@ pub(super) async fn later_registration_takes_the_id(scene: &mut Scene<'_>) -> St
 }
 
 pub(super) async fn leader_change_expires_no_live_instance(scene: &mut Scene<'_>) -> Step {
-    let (mut watch, registrar, ttl) = (scene.watch()?, scene.registrar()?, scene.harness.ttl());
+    let mut watch = scene.watch()?;
+    let registrar = scene.registrar()?;
+    let ttl = scene.harness.ttl();
     scene.set(&[1, 2]).await?;
     scene.expect(&mut watch, &[1, 2]).await?;
     // After this, a replica that has seen only the registrations considers them expired.

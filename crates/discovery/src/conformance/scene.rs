@@ -33,7 +33,8 @@ impl From<Error> for Stop {
 
 impl<'a> Scene<'a> {
     pub(super) async fn new(harness: &'a mut dyn Harness, word: &str) -> Self {
-        let (watcher, registrar) = (harness.watcher().await.into(), harness.registrar().await);
+        let watcher = harness.watcher().await.into();
+        let registrar = harness.registrar().await;
         Self { service: harness.service(word), harness, watcher, registrar, registered: BTreeMap::new() }
     }
 
@@ -46,7 +47,8 @@ impl<'a> Scene<'a> {
     }
 
     pub(super) async fn register(&mut self, service: &str, instance: Instance) -> Step<Registration> {
-        let (registrar, ttl) = (Discovery::from(self.registrar()?), self.harness.ttl());
+        let registrar = Discovery::from(self.registrar()?);
+        let ttl = self.harness.ttl();
         Ok(registrar.register(service, instance, ttl).await?)
     }
 

@@ -24,8 +24,8 @@ struct Listing<'a> {
 pub(super) async fn follow(etcd: &Etcd, prefix: &str, publisher: &Publisher) -> Result<(), Error> {
     let mut backoff = jittered(RELIST_MIN, RELIST_MAX);
     loop {
-        let (mut listing, started) =
-            (Listing { etcd, prefix, instances: BTreeMap::new(), revision: 0 }, Instant::now());
+        let mut listing = Listing { etcd, prefix, instances: BTreeMap::new(), revision: 0 };
+        let started = Instant::now();
         match listing.run(publisher).await {
             Err(error) if listing.revision == 0 => return Err(error),
             Err(error) => publisher.fail(error),
@@ -48,13 +48,14 @@ impl Listing<'_> {
 
     async fn read_pages(&mut self) -> Result<(), Error> {
         // The prefix ends with `/`, and `0` is the next byte.
-        let (mut from, end) =
-            (self.prefix.as_bytes().to_vec(), format!("{}0", &self.prefix[..self.prefix.len() - 1]));
+        let mut from = self.prefix.as_bytes().to_vec();
+        let end = format!("{}0", &self.prefix[..self.prefix.len() - 1]);
         loop {
             let options =
                 GetOptions::new().with_range(&*end).with_limit(PAGE_KEYS).with_revision(self.revision);
             let get = |client: Client| {
-                let (from, options) = (from.clone(), options.clone());
+                let from = from.clone();
+                let options = options.clone();
                 async move {
                     client
                         .kv_client()
@@ -79,8 +80,8 @@ impl Listing<'_> {
     async fn watch(&mut self, publisher: &Publisher) -> Result<(), Error> {
         // Newer servers answer no progress request while a watch starts above the store's revision. Replaying the
         // listed revision changes nothing.
-        let (prefix, options) =
-            (self.prefix, &WatchOptions::new().with_prefix().with_start_revision(self.revision));
+        let prefix = self.prefix;
+        let options = &WatchOptions::new().with_prefix().with_start_revision(self.revision);
         let watch = |client: Client| async move {
             client
                 .watch_client()

@@ -52,7 +52,8 @@ pub(super) fn encode(instance: &Instance) -> String {
         Health::Draining => "draining",
         Health::Unhealthy => "unhealthy",
     };
-    let (health, weight) = (Some(health.to_owned()), Some(weight));
+    let health = Some(health.to_owned());
+    let weight = Some(weight);
     let record = Record { version: VERSION, address, health, weight, priority, zone, metadata };
     serde_json::to_string(&record).expect("strings and integers are valid JSON")
 }

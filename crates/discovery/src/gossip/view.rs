@@ -19,11 +19,14 @@ pub(super) async fn follow(
     service: &str,
     publisher: &Publisher,
 ) -> Result<(), Error> {
-    let (mut events, mut snapshots) = (node.membership.events(), node.membership.watch());
+    let mut events = node.membership.events();
+    let mut snapshots = node.membership.watch();
     // The members, and those that have failed but may be alive.
     let mut known = BTreeMap::<NodeId, Member>::new();
     let mut left = BTreeSet::new();
-    let (mut has_failed, mut settled_at, mut published) = (false, Instant::now(), None);
+    let mut has_failed = false;
+    let mut settled_at = Instant::now();
+    let mut published = None;
     let mut isolated_since = None;
     loop {
         tokio::select! {

@@ -71,9 +71,11 @@ impl Client {
         transport: Arc<dyn Transport>,
         servers: impl IntoIterator<Item = (N, A)>,
     ) -> Result<Self, Error> {
-        let (local, mut ids) = (transport.local().node, Vec::new());
+        let local = transport.local().node;
+        let mut ids = Vec::new();
         for (id, address) in servers {
-            let (id, address) = (id.into(), address.to_string());
+            let id = id.into();
+            let address = address.to_string();
             if id == local {
                 let reason = "is this node's ID; give the client its own, or use `Server::client`";
                 return Err(Error::invalid("server", &id.to_string(), reason));

@@ -177,9 +177,11 @@ mod tests {
 
     #[test]
     fn the_other_messages_and_the_gossip_metadata_are_frozen() {
-        let (lease, nine) = (lease("a"), 9u64.to_le_bytes());
+        let lease = lease("a");
+        let nine = 9u64.to_le_bytes();
         // The test above fixes the bytes of a lease and its instance.
-        let (of_lease, of_instance) = (&wire::encode(&lease)[1..], &wire::encode(&lease.instance)[1..]);
+        let of_lease = &wire::encode(&lease)[1..];
+        let of_instance = &wire::encode(&lease.instance)[1..];
         for (tag, request) in (1..).zip([Request::Revoke, Request::Renew, Request::Forwarded]) {
             assert_eq!(wire::encode(&request(lease.clone())), [&[1, tag], of_lease].concat());
         }

@@ -170,7 +170,8 @@ impl StateMachine for Machine {
     type Response = Response;
 
     fn apply(&mut self, batch: Vec<Command>) -> Vec<Response> {
-        let (mut responses, mut events) = (Vec::new(), Vec::new());
+        let mut responses = Vec::new();
+        let mut events = Vec::new();
         self.table.send_modify(|table| {
             responses.extend(batch.into_iter().map(|command| table.apply(command, &mut events)))
         });
@@ -197,7 +198,8 @@ impl StateMachine for Machine {
 
 /// A lease's encoded size and hash.
 fn measure(lease: &Lease) -> (usize, u64) {
-    let (bytes, mut hasher) = (wire::encode(lease), Fingerprint::default());
+    let bytes = wire::encode(lease);
+    let mut hasher = Fingerprint::default();
     hasher.write(&bytes);
     (bytes.len(), hasher.finish())
 }

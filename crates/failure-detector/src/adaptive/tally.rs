@@ -86,7 +86,8 @@ impl Tally {
     }
 
     fn end(&self, few: f64) -> End {
-        let (mut above, mut logs) = (0.0, 0.0);
+        let mut above = 0.0;
+        let mut logs = 0.0;
         for bin in (1..=self.top).rev().filter(|bin| self.bins[*bin] > 0.0) {
             let here = f64::from(self.bins[bin]);
             if above + here >= few {

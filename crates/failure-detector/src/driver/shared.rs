@@ -179,7 +179,8 @@ impl State {
     }
 
     pub(super) fn follow(&mut self, node: NodeId) -> Option<watch::Receiver<Status>> {
-        let (status, peers) = (self.watcher.status(node)?, &mut self.subscribers.as_mut()?.peers);
+        let status = self.watcher.status(node)?;
+        let peers = &mut self.subscribers.as_mut()?.peers;
         Some(peers.entry(node).or_insert_with(|| watch::Sender::new(status)).subscribe())
     }
 

@@ -73,7 +73,8 @@ pub fn svg(panels: &[Panel]) -> String {
 }
 
 fn draw(svg: &mut Svg, left: f64, panel: &Panel) {
-    let (right, bottom) = (left + PLOT, TOP + PLOT);
+    let right = left + PLOT;
+    let bottom = TOP + PLOT;
     svg.text(format_args!(r#"x="{left}" y="{}" font-weight="bold""#, TOP - 8.0), &panel.name);
     svg.shape(
         "rect",
@@ -102,7 +103,8 @@ fn draw(svg: &mut Svg, left: f64, panel: &Panel) {
     for curve in &panel.curves {
         let mut path = String::new();
         for score in &curve.scores {
-            let (ms, rate) = (score.detection.as_secs_f64() * 1e3, score.mistakes_per_hour);
+            let ms = score.detection.as_secs_f64() * 1e3;
+            let rate = score.mistakes_per_hour;
             let x = panel.across(ms);
             if !(0.0..=PLOT).contains(&x) || rate > RATE_MIN * libm::pow(10.0, f64::from(RATE_DECADES)) {
                 continue;

@@ -102,7 +102,9 @@ fn gc(draw: &mut Draw, count: u64, trace: &mut Trace) {
 }
 
 fn shift(draw: &mut Draw, count: u64, trace: &mut Trace) {
-    let (mut latency, mut jitter, mut until) = (60.0, 8.0, 0.0);
+    let mut latency = 60.0;
+    let mut jitter = 8.0;
+    let mut until = 0.0;
     for seq in 1..=count {
         let due = seq as f64 * MS_INTERVAL;
         if due > until {

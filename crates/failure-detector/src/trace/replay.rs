@@ -41,7 +41,11 @@ impl Score {
 pub fn replay(trace: &Trace, detector: &mut (impl Detector + ?Sized), level: f64) -> Score {
     let beats = trace.beats();
     let mut skips = trace.skips.iter().peekable();
-    let (mut mistakes, mut wrong, mut detection, mut scored, mut skipped) = (0u64, 0u64, 0u128, 0u64, 0u64);
+    let mut mistakes = 0u64;
+    let mut wrong = 0u64;
+    let mut detection = 0u128;
+    let mut scored = 0u64;
+    let mut skipped = 0u64;
     for (at, beat) in beats.iter().enumerate() {
         detector.heartbeat(*beat);
         let deadline = detector.deadline(level).filter(|_| at >= trace.warm);

@@ -15,25 +15,29 @@ pub(super) struct Pairing<'a> {
 
 impl<'a> Pairing<'a> {
     pub(super) fn new(journal: &'a Journal, releases: &Releases) -> Self {
-        let (log, calls) = (Vec::from_iter(journal.log.values()), &journal.calls);
+        let log = Vec::from_iter(journal.log.values());
+        let calls = &journal.calls;
         let senders = Vec::from_iter(log.iter().map(|entry| {
             Vec::from_iter((0..calls.len()).filter(|number| may_have_sent(&calls[*number], entry, releases)))
         }));
         let [call_of, entry_of] = match_calls(&log, calls, &senders, releases);
-        let (mut entries, mut anomalies) = (Vec::new(), Vec::new());
+        let mut entries = Vec::new();
+        let mut anomalies = Vec::new();
         for (position, entry) in log.iter().enumerate() {
             // An entry that no client has sent is a migration, or a command of the service itself.
             let Some(&number) = senders[position].last().filter(|_| call_of[position].is_none()) else {
                 entries.push((*entry, call_of[position]));
                 continue;
             };
-            let (command, index) = (short(&calls[number].input.text), entry.context.index());
+            let command = short(&calls[number].input.text);
+            let index = entry.context.index();
             let text = match (
                 entry_of[number].map(|other| log[other].context.index()),
                 calls[number].output(),
             ) {
                 (Some(other), _) => {
-                    let (first, second) = (index.min(other), index.max(other));
+                    let first = index.min(other);
+                    let second = index.max(other);
                     format!(
                         "one call of {command} was applied twice, at index {first} and {second}; retry in a session"
                     )
@@ -107,7 +111,8 @@ fn match_calls(
     let mut matching = Matching { edges: &edges, mates: [vec![None; log.len()], vec![None; calls.len()]] };
     let mut order = Vec::from_iter(0..log.len());
     order.sort_by_cached_key(|&position| {
-        let (entry, earlier) = (log[position], &log[..position]);
+        let entry = log[position];
+        let earlier = &log[..position];
         let bytes = |entry: &Entry| entry.command().map(|Value { bytes, .. }| bytes.clone());
         (
             earlier.last().is_some_and(|last| last.state.equals(&*entry.state)),

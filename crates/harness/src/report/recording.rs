@@ -58,7 +58,8 @@ impl Recording {
         });
         let (ours, theirs) = ours.zip(theirs).find(|(ours, theirs)| ours != theirs)?;
         let [ours, theirs] = [ours, theirs].map(|event| event.unwrap_or_else(|| "the run ends".to_owned()));
-        let (ours, theirs) = (ours.trim(), theirs.trim());
+        let ours = ours.trim();
+        let theirs = theirs.trim();
         Some(format!(
             "two runs of the same steps first differ here:\n{}",
             contrast([("one", ours), ("other", theirs)])
@@ -75,14 +76,17 @@ impl From<Violation> for Recording {
 
 impl From<Outcome> for Recording {
     fn from(Outcome { ids, journal, trace, result }: Outcome) -> Self {
-        let (journal, mut records) = (journal.lock(), trace.records());
+        let journal = journal.lock();
+        let mut records = trace.records();
         // What follows is the teardown.
         records.truncate(
             records.iter().position(|it| matches!(it.what, What::Violated { .. })).unwrap_or(records.len()),
         );
         let mut events = Vec::from_iter(records.iter().filter_map(|record| message(record, ids)));
         for note in &journal.notes {
-            let (kind, nodes, text) = (Kind::Note(note.kind), note.nodes.clone(), note.text.clone());
+            let kind = Kind::Note(note.kind);
+            let nodes = note.nodes.clone();
+            let text = note.text.clone();
             events.push(Event { at: note.at.time, kind, nodes, text, is_heartbeat: false });
         }
         let mut blamed = None;
@@ -92,7 +96,8 @@ impl From<Outcome> for Recording {
             let server = server(made, &during, &records);
             let nodes = Vec::from_iter([made.client].into_iter().chain(server));
             blamed = blamed.or(is_blamed.then(|| (during, nodes.clone())));
-            let (kind, text) = (Kind::Call { is_blamed }, call(made, server, ids));
+            let kind = Kind::Call { is_blamed };
+            let text = call(made, server, ids);
             events.push(Event { at: made.invoked.time, kind, nodes, text, is_heartbeat: false });
         }
         events.sort_by_key(|event| (event.at, !matches!(event.kind, Kind::Call { .. })));

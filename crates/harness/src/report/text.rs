@@ -34,10 +34,11 @@ pub(crate) fn contrast(values: [(&str, &str); 2]) -> String {
     let common = texts[0].chars().zip(texts[1].chars()).take_while(|(one, other)| one == other).count();
     let is_long = texts.iter().any(|text| text.chars().count() > CONTRAST_CHARS_MAX);
     let skipped = if is_long { common.saturating_sub(CONTRAST_CHARS_MAX / 2) } else { 0 };
-    let (width, cut) = (values[0].0.len().max(values[1].0.len()) + 1, if skipped > 0 { "…" } else { "" });
+    let width = values[0].0.len().max(values[1].0.len()) + 1;
+    let cut = if skipped > 0 { "…" } else { "" };
     let lines = [0, 1].map(|side| {
-        let (label, rest) =
-            (format!("{}:", values[side].0), String::from_iter(texts[side].chars().skip(skipped)));
+        let label = format!("{}:", values[side].0);
+        let rest = String::from_iter(texts[side].chars().skip(skipped));
         format!("  {label:width$} {cut}{}", line(&rest, CONTRAST_CHARS_MAX))
     });
     lines.join("\n")
@@ -61,7 +62,8 @@ pub(crate) fn order_hint(one: &Value, other: &Value) -> &'static str {
 
 fn sort_items(text: &str, sorts_lists: bool) -> String {
     // Each open bracket has its finished items and the current one, and may be a map or set.
-    let (mut open, mut item) = (Vec::<(String, Vec<String>, bool)>::new(), String::new());
+    let mut open = Vec::<(String, Vec<String>, bool)>::new();
+    let mut item = String::new();
     let mut chars = text.chars();
     while let Some(c) = chars.next() {
         match (c, open.last_mut()) {

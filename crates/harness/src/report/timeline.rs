@@ -15,8 +15,8 @@ pub(super) fn page(report: &Report) -> String {
 }
 
 fn write_page(page: &mut String, report: &Report) -> fmt::Result {
-    let (names, title) =
-        (&report.recording.names, format!("Seed {} violates: {}", report.seed, report.property()));
+    let names = &report.recording.names;
+    let title = format!("Seed {} violates: {}", report.seed, report.property());
     writeln!(page, "{HEAD}<title>{}</title>\n<style>\n{STYLE}", Text(&title))?;
     for id in names.keys() {
         writeln!(page, "#n{id}:checked ~ table tbody tr:not(.n{id}) {{ display: none }}")?;
@@ -51,8 +51,8 @@ fn write_page(page: &mut String, report: &Report) -> fmt::Result {
         write!(page, r#""{}><td>{}"#, if word == "blamed" { FOCUS } else { "" }, seconds(*at))?;
         write_lanes(page, &members, event)?;
     }
-    let (focus, finding) =
-        (if report.recording.blamed.is_none() { FOCUS } else { "" }, report.finding().join("\n"));
+    let focus = if report.recording.blamed.is_none() { FOCUS } else { "" };
+    let finding = report.finding().join("\n");
     writeln!(page, r#"<tfoot><tr{focus}><td colspan="{}">{}"#, members.len() + 2, Text(&finding))?;
     writeln!(page, "</table>\n</html>")
 }

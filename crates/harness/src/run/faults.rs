@@ -83,7 +83,8 @@ pub(super) async fn inject(
 /// Sets the share of messages that all links lose, in parts per million.
 pub(super) fn set_loss(cluster: &Cluster<Hosts>, loss: u32) {
     let mut faults = Faults::none();
-    (faults.link.latency, faults.link.loss) = (cluster.program().latency.clone(), loss);
+    faults.link.latency = cluster.program().latency.clone();
+    faults.link.loss = loss;
     cluster.unleash(faults);
 }
 
@@ -124,7 +125,8 @@ impl Injection<'_> {
 
     /// The storage syncs within one task poll, so an ordinary crash never finds a write half done.
     async fn crash_during_write(&self) {
-        let (node, lasting) = (self.node, self.lasting);
+        let node = self.node;
+        let lasting = self.lasting;
         let Some(running) = member(self.cluster, node) else { return };
         self.cluster.program().with_server(node, |server| {
             server.is_losing_power = true;
@@ -138,7 +140,9 @@ impl Injection<'_> {
     }
 
     async fn partition(&self, fault: Fault, side: &[NodeId]) {
-        let (hosts, node, lasting) = (self.cluster.program(), self.node, self.lasting);
+        let hosts = self.cluster.program();
+        let node = self.node;
+        let lasting = self.lasting;
         let names = Vec::from_iter(side.iter().map(|id| format!("node {id}"))).join(" and ");
         let mut others =
             Vec::from_iter(hosts.servers.borrow().keys().copied().filter(|id| !side.contains(id)));
@@ -188,7 +192,8 @@ impl Injection<'_> {
 
     /// While another member has the old version, the new one cannot be committed.
     async fn roll_back(&self) {
-        let (hosts, node) = (self.cluster.program(), self.node);
+        let hosts = self.cluster.program();
+        let node = self.node;
         if hosts.with_server(node, |server| server.release) != Some(1)
             || !hosts.releases_in_use().contains(&0)
         {
@@ -204,7 +209,8 @@ impl Injection<'_> {
     }
 
     async fn replace(&self, fault: Fault, slot: usize, new: NodeId) {
-        let (hosts, old) = (self.cluster.program(), self.node);
+        let hosts = self.cluster.program();
+        let old = self.node;
         let release = hosts.releases_in_use().into_iter().max().unwrap_or_default();
         self.cluster.crash(new);
         hosts.servers.borrow_mut().insert(new, Server { release, ..Server::default() });

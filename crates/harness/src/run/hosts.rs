@@ -144,7 +144,8 @@ impl Hosts {
         release: usize,
         disk: SimulatedDisk,
     ) -> Result<Process, String> {
-        let (node, program) = (boot.node, &*self.releases.0[release]);
+        let node = boot.node;
+        let program = &*self.releases.0[release];
         let listed = Vec::from_iter(self.servers.borrow().keys().copied());
         let config = node_config(node, &listed, self.snapshot_after_entries, program);
         let log = Log::with_disk(disk, quorate_wal::Config::with_segment_bytes(self.segment_bytes));
@@ -212,7 +213,8 @@ pub(super) fn member(cluster: &Cluster<Hosts>, id: NodeId) -> Option<Rc<dyn Memb
 pub(super) fn supervise(cluster: &Cluster<Hosts>, id: NodeId) {
     let (cluster, Some(watched)) = (cluster.clone(), member(cluster, id)) else { return };
     tokio::task::spawn_local(async move {
-        let (reason, hosts) = (watched.stopped().await, cluster.program());
+        let reason = watched.stopped().await;
+        let hosts = cluster.program();
         let has_crashed = member(&cluster, id).is_none_or(|running| !Rc::ptr_eq(&running, &watched));
         let is_expected = hosts.with_server(id, |server| match reason {
             StopReason::Storage(_) => server.is_losing_power,
@@ -234,9 +236,12 @@ pub(crate) fn node_config(
     release: &dyn Release,
 ) -> Config {
     let mut config = Config::new(node).members(members.iter().map(|id| (*id, address(*id))));
-    (config.snapshot_after_entries, config.snapshot_keep_entries) = (Some(snapshot_after_entries), 1);
+    config.snapshot_after_entries = Some(snapshot_after_entries);
+    config.snapshot_keep_entries = 1;
     let second = Duration::from_secs(1);
-    (config.proposal_timeout, config.read_timeout, config.change_timeout) = (second, second, 2 * second);
+    config.proposal_timeout = second;
+    config.read_timeout = second;
+    config.change_timeout = 2 * second;
     release.configure(&mut config);
     config
 }

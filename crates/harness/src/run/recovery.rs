@@ -53,7 +53,8 @@ async fn probe(
     inputs: &[Vec<Value>],
 ) -> Result<(), Violation> {
     let hosts = cluster.program();
-    let (release, mut error) = (hosts.releases_in_use().into_iter().min().unwrap_or(0), None);
+    let release = hosts.releases_in_use().into_iter().min().unwrap_or(0);
+    let mut error = None;
     for (attempt, input) in inputs[release].iter().enumerate() {
         sleep(Duration::from_secs((1 << attempt) - 1)).await;
         error = call(cluster, 0, release, slot, kind, input).await.filter(|error| !error.is_not_done);
@@ -62,7 +63,8 @@ async fn probe(
         }
     }
     error.map_or(Ok(()), |error| {
-        let (node, count) = (hosts.members()[slot], inputs[release].len());
+        let node = hosts.members()[slot];
+        let count = inputs[release].len();
         Err(unanswered(format!("the cluster has recovered, but {count} calls in a row to node {node} have an unknown outcome: {error}")))
     })
 }

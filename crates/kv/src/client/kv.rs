@@ -73,7 +73,8 @@ impl Kv {
     }
 
     pub(crate) fn new(client: Client<Store>, services: Option<Arc<Services>>) -> Self {
-        let (gets, puts) = (Batcher::new(Kind::Gets), Batcher::new(Kind::Puts));
+        let gets = Batcher::new(Kind::Gets);
+        let puts = Batcher::new(Kind::Puts);
         Self {
             client,
             consistency: Consistency::Linearizable,
@@ -289,7 +290,8 @@ impl Kv {
     ///
     /// It is not atomic: a key that is put meanwhile may stay. After an error or a cancellation, call it again to delete the rest.
     pub async fn delete_in_parts(&self, keys: impl Into<Keys>) -> Result<u64, Error> {
-        let (mut rest, mut deleted) = (Some(keys.into()), 0);
+        let mut rest = Some(keys.into());
+        let mut deleted = 0;
         while let Some(keys) = rest.clone() {
             match self.delete_part(keys).await {
                 Ok((count, next)) => (deleted, rest) = (deleted + count, next),
@@ -459,7 +461,8 @@ impl Kv {
         limit: u64,
         has_values: bool,
     ) -> Result<ScanPage, Error> {
-        let (revision, put_by) = (revisions.map(|it| it.0), revisions.map_or(Revision::MAX, |it| it.1));
+        let revision = revisions.map(|it| it.0);
+        let put_by = revisions.map_or(Revision::MAX, |it| it.1);
         let reply = match self
             .query(consistency, Query::Scan { keys: keys.clone(), revision, limit, has_values, put_by })
             .await

@@ -178,7 +178,8 @@ async fn renew(
 ) -> Error {
     loop {
         sleep_until(confirmed + ttl / 3).await;
-        let (sent, end) = (Instant::now(), LeaseStatus::renewed(confirmed, ttl).valid_until);
+        let sent = Instant::now();
+        let end = LeaseStatus::renewed(confirmed, ttl).valid_until;
         // A silent server must leave time to renew at another.
         let error = match timeout_at(end.min(sent + ttl / 4), kv.renew(id)).await {
             Ok(Ok(())) if Instant::now() < end => {

@@ -114,7 +114,8 @@ impl Scan {
             self.overlay
                 .get_or_insert_with(|| Overlay::new(revision, page.current))
                 .apply(&mut page, self.page_size);
-            (self.store_revision, self.log) = (Some(page.current), Some(self.kv.client.read_token()));
+            self.store_revision = Some(page.current);
+            self.log = Some(self.kv.client.read_token());
             self.rest = page.next.map(|next| from_key(&keys, &next));
             let mut entries = page.entries;
             if !self.has_values {
@@ -154,7 +155,8 @@ impl Scan {
     ///
     /// As for [`next_page`](Self::next_page).
     pub async fn count(&mut self) -> Result<u64, Error> {
-        let (mut count, mut scan) = (0, self.clone().keys_only());
+        let mut count = 0;
+        let mut scan = self.clone().keys_only();
         while let Some(page) = scan.next_page().await? {
             count += page.len() as u64;
         }

@@ -45,7 +45,8 @@ impl Watch {
     pub(crate) async fn from_now(kv: Kv, keys: Keys) -> Result<Self, Error> {
         let (reply, feed) = kv.query_and_subscribe(Query::Usage).await?;
         let Reply::Usage(usage) = reply else { return Err(unexpected(&reply)) };
-        let (log, feed) = (kv.client.read_token(), Some(started(feed, keys.clone())));
+        let log = kv.client.read_token();
+        let feed = Some(started(feed, keys.clone()));
         Ok(Self { feed, ..Self::new(kv, keys, usage.revision + 1, log) })
     }
 
@@ -58,7 +59,8 @@ impl Watch {
     }
 
     fn new(kv: Kv, keys: Keys, revision: Revision, log: ReadToken) -> Self {
-        let (from, received) = ((revision.max(1), Bytes::new()), VecDeque::new());
+        let from = (revision.max(1), Bytes::new());
+        let received = VecDeque::new();
         Self {
             kv,
             keys,
@@ -198,7 +200,9 @@ impl Watch {
         };
         if let Some(error) = result.as_ref().err().filter(|error| !error.is_transient()) {
             self.skip_quiet_revisions();
-            (self.ended, self.feed, self.reading) = (Some(error.clone()), None, None);
+            self.ended = Some(error.clone());
+            self.feed = None;
+            self.reading = None;
         }
         Poll::Ready(result)
     }
@@ -241,15 +245,20 @@ impl Watch {
         let Fetched { page, log, feed } = match fetched {
             Err(Error::Compacted { .. }) if self.is_probing => {
                 self.received.retain(|change| change.revision < self.from.0);
-                (self.from.1, self.reading, self.is_probing) = (Bytes::new(), None, false);
+                self.from.1 = Bytes::new();
+                self.reading = None;
+                self.is_probing = false;
                 return Ok(());
             }
             fetched => fetched.inspect_err(|_| self.read_history())?,
         };
-        (self.log, self.from) = (log, page.end().max(self.from.clone()));
+        self.log = log;
+        self.from = page.end().max(self.from.clone());
         self.received.extend(page.changes);
         if page.next.is_none() {
-            (self.reading, self.is_probing, self.feed) = (None, false, feed.or(self.feed.take()));
+            self.reading = None;
+            self.is_probing = false;
+            self.feed = feed.or(self.feed.take());
         }
         Ok(())
     }

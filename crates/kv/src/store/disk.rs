@@ -56,8 +56,9 @@ pub(super) struct Disk {
 impl Disk {
     /// Also returns the digest. Corruption is no error here: the view reports it.
     pub(super) fn open(path: &Path, cache_bytes: usize) -> io::Result<(Self, u64)> {
-        let (files, damage, cache_bytes) =
-            (Arc::new(Files::lock(path)?), Damage::of(path), cache_bytes / CACHE_SHARE);
+        let files = Arc::new(Files::lock(path)?);
+        let damage = Damage::of(path);
+        let cache_bytes = cache_bytes / CACHE_SHARE;
         let view = Arc::new(Unopened(damage.clone()));
         let mut disk = Self {
             writer: Mutex::default(),
@@ -115,7 +116,9 @@ impl Disk {
     }
 
     fn adopt(&mut self, new: Redb) -> io::Result<()> {
-        (self.view, self.damage, self.recheck) = (new.view()?, new.damage.clone(), None);
+        self.view = new.view()?;
+        self.damage = new.damage.clone();
+        self.recheck = None;
         self.has_failed = false;
         if let Some(old) = self.current.replace(Arc::new(new)).and_then(Arc::into_inner) {
             old.close_after_views();

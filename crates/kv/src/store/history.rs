@@ -41,7 +41,8 @@ impl HistoryRecord {
     /// Decodes all but `previous`.
     pub(super) fn decode_head(stored: &[u8]) -> io::Result<Self> {
         let read = |reader: &mut Reader<&[u8]>| {
-            let (full_bytes, put_bytes) = (reader.varint()?, reader.optional(Reader::varint)?);
+            let full_bytes = reader.varint()?;
+            let put_bytes = reader.optional(Reader::varint)?;
             reader.rest();
             Ok(Self { full_bytes, put_bytes, previous: None })
         };
@@ -80,7 +81,8 @@ pub(super) fn replaced(view: &dyn View, revision: Revision, key: &[u8]) -> io::R
 /// and backwards from the current records.
 pub(super) fn written(view: &dyn View, changes: &[HistoryRow]) -> io::Result<Vec<Record>> {
     let Some(last) = changes.last() else { return Ok(Vec::new()) };
-    let (mut records, mut open) = (vec![Record::default(); changes.len()], BTreeMap::new());
+    let mut records = vec![Record::default(); changes.len()];
+    let mut open = BTreeMap::new();
     for (at, change) in changes.iter().enumerate() {
         if let Some(earlier) = open.insert(&change.key[..], at) {
             records[earlier] = change.record.previous.clone().unwrap_or_default();
@@ -93,7 +95,8 @@ pub(super) fn written(view: &dyn View, changes: &[HistoryRow]) -> io::Result<Vec
     let mut later = view.range(&after, &[HISTORY + 1])?.fuse();
     while !open.is_empty() {
         open.retain(|_, at| records[*at].mod_revision > changes[*at].revision);
-        let (mut passed, turn) = (0, open.len() * ROWS_PER_LOOKUP);
+        let mut passed = 0;
+        let turn = open.len() * ROWS_PER_LOOKUP;
         while passed < turn && !open.is_empty() {
             let Some((row, value)) = later.next().transpose()? else { break };
             passed += 1 + value.len() / 1024;

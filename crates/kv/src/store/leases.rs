@@ -31,7 +31,8 @@ impl State {
         }
         Size::Leases.check(self.usage.leases + 1)?;
         // A restore from a backup takes the counter back. The wall clock carries it past the forgotten leases.
-        let (id, deadline) = (unix_micros(context).max(self.last_lease + 1), self.now + ttl);
+        let id = unix_micros(context).max(self.last_lease + 1);
+        let deadline = self.now + ttl;
         self.atomically(|state| {
             state.set_lease(id.into(), Some(&LeaseRecord { ttl, deadline, bytes: 0 }))?;
             (state.usage.leases, state.usage.bytes) =

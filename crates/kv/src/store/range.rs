@@ -42,7 +42,9 @@ impl Range {
     fn of(records: impl IntoIterator<Item = (Bytes, Record)>, revision: u64) -> Self {
         let mut state = State::new(Tables::default());
         let usage = &mut state.usage;
-        (usage.revision, usage.oldest_revision, usage.limits.history_bytes_max) = (revision, revision, 0);
+        usage.revision = revision;
+        usage.oldest_revision = revision;
+        usage.limits.history_bytes_max = 0;
         for (key, record) in records {
             (state.usage.keys, state.usage.bytes) =
                 (state.usage.keys + 1, state.usage.bytes + record.cost(&key));
@@ -111,7 +113,8 @@ impl Serialize for Range {
 
 impl<'de> Deserialize<'de> for Range {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let (mut state, snapshot) = (State::new(Tables::default()), Bytes::deserialize(deserializer)?);
+        let mut state = State::new(Tables::default());
+        let snapshot = Bytes::deserialize(deserializer)?;
         state
             .tables
             .restore(&mut snapshot.reader())

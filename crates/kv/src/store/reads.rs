@@ -98,7 +98,9 @@ impl State {
         has_previous: bool,
     ) -> Result<HistoryPage, Refusal> {
         self.check_retained(from)?;
-        let (mut next, mut page, mut found) = (None, Page::default(), Vec::new());
+        let mut next = None;
+        let mut page = Page::default();
+        let mut found = Vec::new();
         for row in self.tables.range(&numbered_row(HISTORY, from, &key), &[HISTORY + 1])? {
             let (row, value) = row?;
             let mut change = HistoryRow::decode(&row, value)?;
@@ -139,7 +141,10 @@ impl State {
         has_values: bool,
     ) -> Result<HistoryPage, Refusal> {
         self.check_retained(from)?;
-        let (current, mut changes, mut bytes, mut skipped) = (self.usage.revision, Vec::new(), 0, 0);
+        let current = self.usage.revision;
+        let mut changes = Vec::new();
+        let mut bytes = 0;
+        let mut skipped = 0;
         for row in self.tables.range(&numbered_row(HISTORY, from, &key), &[HISTORY + 1])? {
             let (row, value) = row?;
             skipped += 1 + value.len() / 1024;

@@ -26,7 +26,8 @@ impl RowKey {
     /// `None` if the key would need an allocation.
     #[inline]
     pub(super) fn short(head: &[u8], tail: &[u8]) -> Option<Self> {
-        let (mut bytes, len) = ([0; SHORT_MAX + 1], head.len() + tail.len());
+        let mut bytes = [0; SHORT_MAX + 1];
+        let len = head.len() + tail.len();
         (len <= SHORT_MAX).then(|| {
             bytes[..head.len()].copy_from_slice(head);
             bytes[head.len()..len].copy_from_slice(tail);
@@ -93,7 +94,8 @@ mod tests {
     proptest! {
         #[test]
         fn keys_compare_as_their_bytes(shared in vec(0..2_u8, 0..36), a in vec(0..2_u8, 0..4), b in vec(0..2_u8, 0..4)) {
-            let (key, other) = (RowKey::concat(&shared, &a), RowKey::from(&[&shared[..], &b].concat()[..]));
+            let key = RowKey::concat(&shared, &a);
+            let other = RowKey::from(&[&shared[..], &b].concat()[..]);
             prop_assert_eq!(&*key, [&shared[..], &a].concat());
             prop_assert_eq!((key.cmp(&other), key == other), (a.cmp(&b), a == b));
         }

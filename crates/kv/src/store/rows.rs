@@ -179,7 +179,8 @@ mod tests {
         fn partial_codecs_agree_with_the_whole_ones(
             revisions: [u64; 2], version in 1..u64::MAX, lease: Option<u64>, value: Vec<u8>, cut in 1..20_usize,
         ) {
-            let ([mod_revision, create_revision], lease) = (revisions, lease.map(LeaseId::from));
+            let [mod_revision, create_revision] = revisions;
+            let lease = lease.map(LeaseId::from);
             let record = Record { mod_revision, create_revision, version, lease, value: value.into() };
             let stored = wire::encode(&record);
             let head = RecordHead::decode(b"key", &stored).unwrap();

@@ -63,7 +63,9 @@ pub(super) fn write(
         History::From(oldest) => Some(Compaction { oldest, history_bytes: 0 }),
     };
     out.write_all(MAGIC)?;
-    let (mut sum, mut batch, mut batched) = (0u64, Vec::new(), 0);
+    let mut sum = 0u64;
+    let mut batch = Vec::new();
+    let mut batched = 0;
     for row in view.range(&[], END)? {
         let (key, value) = row?;
         sum = sum.wrapping_add(rows::hash(&key, &value));
@@ -123,7 +125,8 @@ pub(super) fn convert(key: &[u8], value: Bytes) -> io::Result<(RowKey, Bytes)> {
     if !key.starts_with(&[HISTORY]) {
         return Ok((key, value));
     }
-    let (length, (new, previous)) = (value.len(), rows::decode::<(Record, Option<Record>)>(value)?);
+    let length = value.len();
+    let (new, previous) = rows::decode::<(Record, Option<Record>)>(value)?;
     Ok((key, wire::encode(&HistoryRecord::new(length, &new, previous))))
 }
 

@@ -97,7 +97,8 @@ impl State {
         &mut self,
         work: impl FnOnce(&mut Self) -> Result<T, Refusal>,
     ) -> Result<T, Refusal> {
-        let (before, first) = (self.usage, self.changes.len());
+        let before = self.usage;
+        let first = self.changes.len();
         let result = work(self).and_then(|value| match (self.usage.bytes, self.usage.limits.bytes_max) {
             (bytes, max) if bytes > max && bytes > before.bytes => Err(Refusal::Full { bytes, max }),
             _ => Ok(value),
@@ -127,7 +128,8 @@ impl State {
             succeeded = succeeded && self.holds(condition)?;
         }
         let results = self.atomically(|state| {
-            let (mut read, mut deleted) = (0, 0);
+            let mut read = 0;
+            let mut deleted = 0;
             let mut run = |op: crate::Op| match op.kind {
                 Kind::Get(keys) => {
                     let entries = state.entries(&keys, Size::Reads, &mut read)?;
@@ -276,9 +278,12 @@ impl State {
     /// Drops whole revisions that precede `before`, until it has freed `wanted` bytes. Returns how many it has freed.
     fn drop_history(&mut self, before: Revision, wanted: u64) -> io::Result<u64> {
         let Usage { oldest_revision, history_bytes, .. } = self.usage;
-        let (start, end) = (numbered_row(HISTORY, oldest_revision, &[]), numbered_row(HISTORY, before, &[]));
-        let (mut dropped, mut deletions, mut freed, mut oldest) =
-            (Vec::new(), Vec::new(), 0, oldest_revision);
+        let start = numbered_row(HISTORY, oldest_revision, &[]);
+        let end = numbered_row(HISTORY, before, &[]);
+        let mut dropped = Vec::new();
+        let mut deletions = Vec::new();
+        let mut freed = 0;
+        let mut oldest = oldest_revision;
         self.tables.visit_history((&start, &end), |row, value| {
             let (changed, key) = rows::split_numbered(row)?;
             if freed >= wanted && changed >= oldest {
@@ -297,7 +302,8 @@ impl State {
         })?;
         self.tables.drop_history(dropped);
         deletions.into_iter().for_each(|(hash, row)| self.tables.replace(row, Some(hash), None));
-        (self.usage.history_bytes, self.usage.oldest_revision) = (history_bytes - freed, oldest);
+        self.usage.history_bytes = history_bytes - freed;
+        self.usage.oldest_revision = oldest;
         Ok(freed)
     }
 }

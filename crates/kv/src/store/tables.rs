@@ -116,15 +116,16 @@ impl Tables {
         key: RowKey,
         derive: impl FnOnce(Option<&[u8]>) -> io::Result<(Bytes, T)>,
     ) -> io::Result<T> {
-        let (entry, stored) = (self.buffer.entry(key.clone()), self.database.as_ref());
+        let entry = self.buffer.entry(key.clone());
+        let stored = self.database.as_ref();
         let stored = match (&entry, stored) {
             (Entry::Vacant(_), Some(database)) => database.view().get(&key)?,
             _ => None,
         };
         let old = if let Entry::Occupied(entry) = &entry { entry.get() } else { &stored };
         let (value, result) = derive(old.as_deref())?;
-        let (old, new) =
-            (old.as_ref().map(|old| rows::hash(&key, old)), (rows::hash(&key, &value), value.len()));
+        let old = old.as_ref().map(|old| rows::hash(&key, old));
+        let new = (rows::hash(&key, &value), value.len());
         let replaced = match entry {
             Entry::Occupied(mut entry) => Some(entry.insert(Some(value))),
             Entry::Vacant(entry) => {
@@ -154,7 +155,8 @@ impl Tables {
         (hash, length): (u64, usize),
         replaced: Option<Option<Bytes>>,
     ) {
-        let (added, bytes) = (hash.wrapping_sub(old.unwrap_or(0)), key.len() + length);
+        let added = hash.wrapping_sub(old.unwrap_or(0));
+        let bytes = key.len() + length;
         self.add_to_digest(&key, added);
         if old.is_none() && key.first() == self.scrub.next.first() && *key >= *self.scrub.next {
             self.scrub.inserted = BUFFER_BYTES.min(self.scrub.inserted + bytes);
@@ -294,7 +296,8 @@ impl Tables {
     pub(super) fn snapshot_with(&self, history: snapshot::History) -> SnapshotWriter {
         let view = Layer { changes: Arc::new(self.buffer.clone()), below: self.view().cloned() };
         // In memory, a batch shares its values with the rows.
-        let (digest, batch_bytes) = (self.digest, if view.below.is_some() { 2 << 20 } else { 128 << 20 });
+        let digest = self.digest;
+        let batch_bytes = if view.below.is_some() { 2 << 20 } else { 128 << 20 };
         SnapshotWriter::new(move |out| snapshot::write(&view, digest, history, batch_bytes, out))
     }
 

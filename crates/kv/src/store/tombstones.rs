@@ -195,7 +195,9 @@ mod tests {
 
     /// The keys at a revision, and the number of pages.
     fn scan(store: &Store, revision: Option<Revision>) -> (BTreeSet<Vec<u8>>, usize) {
-        let (mut found, mut pages, mut rest) = (BTreeSet::new(), 0, Some(Keys::all()));
+        let mut found = BTreeSet::new();
+        let mut pages = 0;
+        let mut rest = Some(Keys::all());
         while let Some(keys) = rest {
             let reply = store.query(StoreQuery(Query::Range { keys, revision, limit: u64::MAX })).0;
             let Reply::Range { entries, next, .. } = reply else { panic!("{reply:?}") };
@@ -226,7 +228,8 @@ mod tests {
     #[test]
     fn the_index_hides_no_key_at_any_revision() {
         for seed in Seeds::from_env(0..4, "").unwrap().range() {
-            let (mut store, mut rng) = (Store::in_memory(), Rng::from_seed(seed));
+            let mut store = Store::in_memory();
+            let mut rng = Rng::from_seed(seed);
             let limits = Limits::default().with_history_bytes_max(60_000);
             store.apply(vec![StoreCommand(Command::SetLimits(limits))]);
             // The keys of each revision, from 0 on.

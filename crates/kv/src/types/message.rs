@@ -301,7 +301,8 @@ mod tests {
     proptest! {
         #[test]
         fn messages_decode_to_themselves_and_cut_ones_do_not(key: Vec<u8>, number: u64, cut in 1..20usize) {
-            let (command, key) = (txn(&key, number), Bytes::from(key));
+            let command = txn(&key, number);
+            let key = Bytes::from(key);
             let encoded = wire::encode(&command);
             prop_assert!(wire::decode::<Command>(encoded.slice(..encoded.len().saturating_sub(cut))).is_err());
             prop_assert_eq!(wire::decode(encoded), Ok(command));
@@ -331,7 +332,8 @@ mod tests {
             assert_eq!(wire::encode(&value), bytes);
             assert_eq!(wire::decode(bytes.into()), Ok(value));
         }
-        let (key, keys) = (|| Bytes::from("k"), || Keys::range("p", "q"));
+        let key = || Bytes::from("k");
+        let keys = || Keys::range("p", "q");
         frozen(Query::Get(key()), b"\x01\0\x01k");
         frozen(
             Query::Range { keys: keys(), revision: Some(7), limit: 9 },
@@ -344,7 +346,8 @@ mod tests {
             b"\x01\x06\x01p\x01\x01q\x07\x01k\x06\0",
         );
 
-        let (value, lease) = ("v".into(), Some(5.into()));
+        let value = "v".into();
+        let lease = Some(5.into());
         let entry = Entry { key: key(), value, create_revision: 3, mod_revision: 4, version: 2, lease };
         let change = |entry| Change { key: key(), revision: 4, entry, previous: None };
         frozen(Event::Change(change(Some(entry.clone()))), b"\x01\0\x01\x01k\x01v\x03\x04\x02\x01\x05");
@@ -352,7 +355,8 @@ mod tests {
         frozen(Event::Progress(300), b"\x01\x01\xac\x02");
 
         frozen(Query::Leases(5.into()), b"\x01\x08\x05");
-        let (ttl, remaining) = (Duration::from_nanos(7), Duration::from_nanos(6));
+        let ttl = Duration::from_nanos(7);
+        let remaining = Duration::from_nanos(6);
         let leases = vec![LeaseInfo { id: 5.into(), ttl, remaining, keys: vec![key()] }];
         frozen(Reply::Leases { leases, next: Some(9.into()) }, b"\x01\x0b\x01\x05\x07\x06\x01\x01k\x01\x09");
         frozen(Reply::Entry(None), b"\x01\x04\0");
@@ -390,7 +394,8 @@ mod tests {
             b"\x01\x00\x01\x01a\x03\xac\x02\x02\x01\x01\x01a\x01v\x01\xac\x02\x01\x02\x01a\x01\x01b";
         assert_eq!(wire::encode(&txn(b"a", 300)), expected[..]);
         let limits = Limits::default().with_bytes_max(1).with_history_bytes_max(2);
-        let (lease, ttl) = (LeaseId::from(7), Duration::from_nanos(7));
+        let lease = LeaseId::from(7);
+        let ttl = Duration::from_nanos(7);
         let others =
             [Command::Grant(ttl), Command::Renew(lease), Command::Inspect(lease), Command::Revoke(lease)];
         let encoded = others

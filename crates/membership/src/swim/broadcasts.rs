@@ -35,7 +35,8 @@ impl Broadcasts {
 
     /// Returns the updates for one packet, and retires those that have now been sent `transmissions_max` times.
     pub(super) fn take(&mut self, transmissions_max: u32) -> Vec<Update> {
-        let (mut taken, mut len) = (Vec::new(), 0);
+        let mut taken = Vec::new();
+        let mut len = 0;
         while let Some(first) = self.queue.first_entry() {
             len += first.get().encoded_len();
             if len > PACKET_BYTES {

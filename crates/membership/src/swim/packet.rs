@@ -201,7 +201,8 @@ impl Update {
     }
 
     fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let (node, version) = (NodeId::new(reader.varint()?), read_version(reader)?);
+        let node = NodeId::new(reader.varint()?);
+        let version = read_version(reader)?;
         let claim = match reader.u8()? {
             0 => Claim::Alive(Member::new(
                 node,

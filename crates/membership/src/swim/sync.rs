@@ -68,7 +68,8 @@ impl Schedule {
 
     /// Schedules the next round, and picks this round's targets.
     pub(super) fn round(&mut self, now: Time, table: &Table, config: &Config, rng: &mut Rng) -> Vec<Target> {
-        let (peers, pause) = (table.peers(), self.backoff.next_pause());
+        let peers = table.peers();
+        let pause = self.backoff.next_pause();
         if peers == 0 {
             self.next = now + pause.min(self.backoff.jittered(config.probe_interval * ALONE_INTERVALS));
         } else {

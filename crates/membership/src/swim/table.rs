@@ -182,7 +182,8 @@ impl Table {
         }
         if is_new {
             // The metadata may now be older than the version. A refutation replaces both.
-            (entry.state, entry.version) = (State::Suspect, version);
+            entry.state = State::Suspect;
+            entry.version = version;
             self.suspicions.start(now, node, self.live.len(), config);
         }
         let is_counted = accuser.is_some_and(|accuser| self.suspicions.accuse(node, accuser));
@@ -195,7 +196,9 @@ impl Table {
         self.live.remove(index);
         self.probed -= usize::from(index < self.probed);
         let entry = self.entries.get_mut(&node)?;
-        (entry.version, entry.state, entry.removed) = (version, state, now);
+        entry.version = version;
+        entry.state = state;
+        entry.removed = now;
         let member = entry.member.clone();
         self.events.push(if state == State::Left { Event::Left(member) } else { Event::Failed(member) });
         Some(entry.update())

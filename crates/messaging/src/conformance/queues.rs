@@ -38,7 +38,8 @@ async fn consumers_share_the_messages(fixture: Fixture) -> Result<()> {
     let queue = fixture.queue(GroupConfig::default()).await?;
     try_join_all((0..40).map(|body| queue.send(body))).await?;
     await_stats(queue.group(), |stats| (stats.lag, stats.in_flight) == (40, 0)).await?;
-    let (mut one, mut other) = (queue.consumer(), queue.consumer().prefetch(5));
+    let mut one = queue.consumer();
+    let mut other = queue.consumer().prefetch(5);
     let (mut bodies, more) = tokio::try_join!(take(&mut one, 20), take(&mut other, 20))?;
     bodies.extend(more);
     bodies.sort_unstable();
@@ -49,7 +50,8 @@ async fn consumers_share_the_messages(fixture: Fixture) -> Result<()> {
 
 async fn expired_lease_is_redelivered_and_fenced(fixture: Fixture) -> Result<()> {
     let queue = fixture.queue(GroupConfig { visibility_timeout: LEASE, ..GroupConfig::default() }).await?;
-    let (sequence, started) = (queue.send(7).await?.sequence, Instant::now());
+    let sequence = queue.send(7).await?.sequence;
+    let started = Instant::now();
     let first = queue.consumer().receive().await?;
     sleep(LEASE).await;
     let second = queue.consumer().receive().await?;
@@ -79,7 +81,8 @@ async fn nack_delays_and_backs_off(fixture: Fixture) -> Result<()> {
     let mut consumer = queue.consumer();
     let mut delivery = consumer.receive().await?;
     for (chosen, expected) in [(None, SECOND / 2), (None, SECOND), (Some(3 * SECOND), 3 * SECOND)] {
-        let (attempt, started) = (delivery.attempt, Instant::now());
+        let attempt = delivery.attempt;
+        let started = Instant::now();
         match chosen {
             Some(delay) => delivery.nack_after(delay).await?,
             None => delivery.nack().await?,
@@ -95,7 +98,8 @@ async fn nack_delays_and_backs_off(fixture: Fixture) -> Result<()> {
 async fn delivery_limit_dead_letters(fixture: Fixture) -> Result<()> {
     let config = GroupConfig { deliveries_max: 2, visibility_timeout: LEASE, ..GroupConfig::default() };
     let queue = fixture.queue(config).await?;
-    let (group, mut consumer) = (queue.group(), queue.consumer());
+    let group = queue.group();
+    let mut consumer = queue.consumer();
     // The first message is nacked to its limit, and the second times out.
     queue.publish(Message::new(1).with_id("one")).await?;
     for _ in 0..2 {
@@ -128,7 +132,8 @@ async fn full_dead_letter_queue_loses_nothing(fixture: Fixture) -> Result<()> {
     let queue = fixture
         .queue(GroupConfig { deliveries_max: 1, dead_letters_max: 1, ..GroupConfig::default() })
         .await?;
-    let (group, mut consumer) = (queue.group(), queue.consumer());
+    let group = queue.group();
+    let mut consumer = queue.consumer();
     for body in 1..=2 {
         queue.send(body).await?;
         consumer.receive().await?.nack().await?;
@@ -183,7 +188,8 @@ async fn keys_keep_their_order_through_failures(fixture: Fixture) -> Result<()> 
         queue.worker().concurrency(4).run(
             await_stats(queue.group(), |stats| stats.lag == 0),
             move |message| {
-                let (seen, body) = (Arc::clone(&seen), message.body);
+                let seen = Arc::clone(&seen);
+                let body = message.body;
                 async move {
                     sleep(Duration::from_millis((body * 7 % 11).into())).await;
                     if body % 7 == 0 && message.attempt == 1 {
@@ -248,7 +254,8 @@ async fn lowered_limits_lose_nothing(mut fixture: Fixture) -> Result<()> {
         queue.publish(Message::new(body).with_header("padding", "x".repeat(20))).await?;
     }
     for (messages_max, bytes_max) in [(100, 100), (3, 1 << 20)] {
-        (fixture.config.messages_max, fixture.config.bytes_max) = (messages_max, bytes_max);
+        fixture.config.messages_max = messages_max;
+        fixture.config.bytes_max = bytes_max;
         assert!(is_full(&fixture.queue(GroupConfig::default()).await?.send(10).await));
     }
     assert_eq!(take(&mut queue.consumer(), 10).await?, Vec::from_iter(0..10));
@@ -284,7 +291,8 @@ async fn bad_messages_are_typed_errors(fixture: Fixture) -> Result<()> {
 
 async fn user_text_stays_data(fixture: Fixture) -> Result<()> {
     let queue = fixture.queue::<u32>(GroupConfig { order: Order::PerKey, ..GroupConfig::default() }).await?;
-    let (group, mut consumer) = (queue.group(), queue.consumer());
+    let group = queue.group();
+    let mut consumer = queue.consumer();
     for text in ["a", " a ", "%61", "a.b.*.>", "x\r\nNats-Msg-Id: a", "Nats-Rollup: all", "k=v&é\0🦀"] {
         let sent = Message::new(7).with_subject("é.$x").with_id(text).with_key(text).with_header(text, text);
         let sent = sent.with_header("", "");

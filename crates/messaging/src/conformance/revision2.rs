@@ -78,7 +78,8 @@ async fn consumers_follow_new_settings(fixture: Fixture) -> Result<()> {
 async fn delayed_message_waits_alone(fixture: Fixture) -> Result<()> {
     let config = GroupConfig { deliveries_max: 1, pending_max: 1, ..GroupConfig::default() };
     let queue = fixture.queue(config).await?;
-    let (mut consumer, started) = (queue.consumer(), Instant::now());
+    let mut consumer = queue.consumer();
+    let started = Instant::now();
     queue.publish_after(Message::new(0), 3600 * SECOND).await?;
     queue.publish_at(Message::new(1), UNIX_EPOCH).await?;
     assert_eq!(take(&mut consumer, 1).await?, [1]);
@@ -107,14 +108,16 @@ async fn bad_delays_are_typed_errors(fixture: Fixture) -> Result<()> {
 
 async fn messages_have_time_stamps_and_an_age(fixture: Fixture) -> Result<()> {
     let queue = fixture.queue::<u32>(GroupConfig::default()).await?;
-    let (group, mut consumer) = (queue.group(), queue.consumer());
+    let group = queue.group();
+    let mut consumer = queue.consumer();
     assert_eq!(group.oldest_age().await?, None);
     let started = Instant::now();
     queue.send(1).await?;
     sleep(2 * SECOND).await;
     queue.send(2).await?;
     let unread = group.oldest_age().await?;
-    let (first, second) = (consumer.receive().await?, consumer.receive().await?);
+    let first = consumer.receive().await?;
+    let second = consumer.receive().await?;
     for age in [unread, group.oldest_age().await?] {
         assert!(age >= Some(SECOND) && age <= Some(started.elapsed() + SECOND), "{age:?}");
     }
@@ -130,7 +133,8 @@ async fn messages_have_time_stamps_and_an_age(fixture: Fixture) -> Result<()> {
 
 async fn list_leases_nothing_and_purge_clears(fixture: Fixture) -> Result<()> {
     let queue = fixture.queue(GroupConfig::default()).await?;
-    let (group, mut consumer) = (queue.group(), queue.consumer());
+    let group = queue.group();
+    let mut consumer = queue.consumer();
     let mut sent = Vec::new();
     for body in 1..=4 {
         sent.push(queue.send(body).await?.sequence);
@@ -170,7 +174,8 @@ async fn purge_affects_only_its_group(fixture: Fixture) -> Result<()> {
 
 async fn dead_letters_are_resolved_in_bulk(fixture: Fixture) -> Result<()> {
     let queue = fixture.queue::<u32>(GroupConfig::default()).await?;
-    let (group, mut consumer) = (queue.group(), queue.consumer());
+    let group = queue.group();
+    let mut consumer = queue.consumer();
     for body in 0..3 {
         queue.send(body).await?;
         consumer.receive().await?.dead_letter("injected").await?;

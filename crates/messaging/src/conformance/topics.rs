@@ -30,7 +30,8 @@ async fn wildcards_select_subjects(fixture: Fixture) -> Result<()> {
     }
     let cases: [(_, &[u32]); 5] =
         [("a", &[0]), ("a.*", &[1, 2]), ("a.>", &[1, 2, 3]), ("*.b", &[1, 4]), (">", &[0, 1, 2, 3, 4, 5])];
-    let (topic, mut checks) = (&topic, Vec::new());
+    let topic = &topic;
+    let mut checks = Vec::new();
     for (index, (filter, expected)) in cases.into_iter().enumerate() {
         checks.push(async move {
             let config = GroupConfig { filter: filter.to_owned(), ..GroupConfig::default() };
@@ -56,7 +57,8 @@ async fn groups_keep_their_position(fixture: Fixture) -> Result<()> {
 }
 
 async fn groups_start_at_a_position(fixture: Fixture) -> Result<()> {
-    let (topic, mut sent) = (filled(&fixture, 0).await?, Vec::new());
+    let topic = filled(&fixture, 0).await?;
+    let mut sent = Vec::new();
     for body in 1..=4 {
         sent.push(topic.publish(Message::new(body)).await?.sequence);
     }
@@ -81,7 +83,8 @@ async fn groups_start_at_a_position(fixture: Fixture) -> Result<()> {
 
 async fn replay_reaches_only_its_group(fixture: Fixture) -> Result<()> {
     let topic = filled(&fixture, 1).await?;
-    let (failing, other) = (topic.group("failing").await?, topic.group("other").await?);
+    let failing = topic.group("failing").await?;
+    let other = topic.group("other").await?;
     failing.consumer().receive().await?.dead_letter("injected").await?;
     let id = failing.dead_letters(0, 1).await?[0].id;
     assert!(other.dead_letters(0, 1).await?.is_empty());
@@ -95,7 +98,8 @@ async fn replay_reaches_only_its_group(fixture: Fixture) -> Result<()> {
 
 async fn slow_group_blocks_the_publisher(fixture: Fixture) -> Result<()> {
     let topic = filled(&fixture, 3).await?;
-    let (fast, slow) = (topic.group("fast").await?, topic.group("slow").await?);
+    let fast = topic.group("fast").await?;
+    let slow = topic.group("slow").await?;
     assert_eq!(take(&mut fast.consumer(), 3).await?, [1, 2, 3]);
     assert!(is_full(&topic.publish(Message::new(4)).await));
     assert_eq!(take(&mut slow.consumer(), 1).await?, [1]);
@@ -108,7 +112,8 @@ async fn slow_group_blocks_the_publisher(fixture: Fixture) -> Result<()> {
 
 async fn slow_group_loses_the_oldest(fixture: Fixture) -> Result<()> {
     let topic = fixture.topic().await?;
-    let (fast, slow) = (topic.group("fast").await?, topic.group("slow").await?);
+    let fast = topic.group("fast").await?;
+    let slow = topic.group("slow").await?;
     let mut consumer = fast.consumer();
     for body in 1..=8 {
         topic.publish(Message::new(body)).await?;

@@ -33,7 +33,8 @@ pub(super) struct Deferred {
 impl DeadLetters {
     /// Loads the queue, and reports the sequence number of each message that has entered it.
     pub(super) fn load(store: &dyn Store, stream: u64, mut entered: impl FnMut(u64)) -> Result<Self> {
-        let (mut stored, mut reader) = (Sparse::new(stream), Reader::new(stream));
+        let mut stored = Sparse::new(stream);
+        let mut reader = Reader::new(stream);
         for index in store.range(stream) {
             let record = reader.get(store, index)?;
             let (id, letter) = match decode(&record)?.0 {

@@ -31,7 +31,8 @@ struct Known {
 impl Dedup {
     pub(super) fn load(store: &dyn Store, stream: u64) -> Result<Self> {
         let (sequences, lists, forgotten) = Default::default();
-        let (mut dedup, mut reader) = (Self { stream, sequences, lists, forgotten }, Reader::new(stream));
+        let mut dedup = Self { stream, sequences, lists, forgotten };
+        let mut reader = Reader::new(stream);
         for index in store.range(stream) {
             dedup.remember(index, &decode(&reader.get(store, index)?)?.0);
         }
@@ -53,7 +54,8 @@ impl Dedup {
     }
 
     pub(super) fn expire(&mut self, config: &TopicConfig, now: u64) {
-        let (window, max) = (millis(config.effective_dedup_window()), config.dedup_ids_max);
+        let window = millis(config.effective_dedup_window());
+        let max = config.dedup_ids_max;
         let Some(newest) = self.lists.iter().filter_map(VecDeque::back).map(|last| last.index).max() else {
             self.forgotten = Filter::default();
             return;
@@ -110,7 +112,8 @@ impl Filter {
             self.generations.swap(0, 1);
             (self.generations[0], self.count) = (vec![0; ids_max.min(1 << 26) as usize], 0);
         }
-        let (words, (word, bits)) = (&mut self.generations[0], Self::position(id));
+        let words = &mut self.generations[0];
+        let (word, bits) = Self::position(id);
         let word = word % words.len();
         words[word] |= bits;
         self.count += 1;

@@ -147,8 +147,10 @@ impl GroupState {
         token: u64,
         now: u64,
     ) -> Result<Vec<Lease>> {
-        let (mut leases, mut bytes) = (Vec::new(), 0);
-        let (timeout, mut receipt) = (self.config.visibility_timeout, None);
+        let mut leases = Vec::new();
+        let mut bytes = 0;
+        let timeout = self.config.visibility_timeout;
+        let mut receipt = None;
         let grant = Grant { token, timeout: millis(timeout) };
         while leases.len() < max && bytes < BATCH_BYTES_MAX {
             let Some((sequence, attempts, record)) = self.next(store, messages, now)? else { break };
@@ -232,7 +234,9 @@ impl GroupState {
         after: u64,
         max: usize,
     ) -> Result<Vec<Message>> {
-        let (max, mut page, mut bytes) = (max.min(READS_MAX), Vec::new(), 0);
+        let max = max.min(READS_MAX);
+        let mut page = Vec::new();
+        let mut bytes = 0;
         let mut reader = Reader::new(messages.stream);
         let unread = self.cursor.max(after.saturating_add(1))..messages.end(store);
         for sequence in
@@ -272,7 +276,9 @@ impl GroupState {
     pub(super) fn purge(&mut self, end: u64) -> u64 {
         let purged = self.lag();
         self.finished.extend(self.pending.clear());
-        (self.cursor, self.unread, self.bytes) = (end, 0, 0);
+        self.cursor = end;
+        self.unread = 0;
+        self.bytes = 0;
         self.journal.is_stale = true;
         purged
     }
@@ -301,7 +307,8 @@ impl GroupState {
         for id in Vec::from_iter(self.dead.ids_after(0)) {
             self.discard(id);
         }
-        (self.config, self.dropped) = (config, 0);
+        self.config = config;
+        self.dropped = 0;
         for sequence in self.pending.clear() {
             self.restore(sequence, &decode(&messages.read(store, sequence)?)?.0, 0, 0);
         }
@@ -334,7 +341,8 @@ impl GroupState {
                 self.cursor = messages.end(store);
                 return Ok(None);
             }
-            let (sequence, record) = (self.cursor, self.reader.get(store, self.cursor)?);
+            let sequence = self.cursor;
+            let record = self.reader.get(store, self.cursor)?;
             if self.advance(&decode(&record)?.0) {
                 return Ok(Some((sequence, 0, record)));
             }

@@ -30,11 +30,14 @@ pub(super) struct Saved {
 
 impl Journal {
     pub(super) fn load(store: &dyn Store, stream: u64) -> Result<(Self, Saved)> {
-        let (mut saved, mut weight, mut reader) = (Saved::default(), 0, Reader::new(stream));
+        let mut saved = Saved::default();
+        let mut weight = 0;
+        let mut reader = Reader::new(stream);
         for index in store.range(stream) {
             let (progress, _) = decode::<Progress>(&reader.get(store, index)?)?;
             weight += RECORD_WEIGHT + progress.pending.len();
-            (saved.time, saved.dropped) = (progress.time, progress.dropped);
+            saved.time = progress.time;
+            saved.dropped = progress.dropped;
             saved.cursor = saved.cursor.max(progress.cursor);
             for (sequence, slot) in progress.pending {
                 match slot {
@@ -60,7 +63,8 @@ impl Journal {
         }
         if self.snapshot.is_none() && self.weight > 256 + 4 * pending.len() {
             pending.changed.extend(pending.sequences(0, usize::MAX));
-            (self.snapshot, self.weight) = (Some(store.range(self.stream).end), 0);
+            self.snapshot = Some(store.range(self.stream).end);
+            self.weight = 0;
         }
         while store.has_room() {
             let next = || pending.changed.pop_first().map(|sequence| (sequence, pending.progress(sequence)));
@@ -70,7 +74,8 @@ impl Journal {
             let cursor = pending.changed.first().map_or(cursor, |next| cursor.min(*next));
             store.append(self.stream, &[&encode(&Progress { time, cursor, dropped, pending: entries })?])?;
             if pending.changed.is_empty() {
-                (self.dropped, self.is_stale) = (dropped, false);
+                self.dropped = dropped;
+                self.is_stale = false;
                 return store.remove_prefix(self.stream, self.snapshot.take().unwrap_or(0));
             }
         }

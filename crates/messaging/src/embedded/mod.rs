@@ -117,7 +117,8 @@ impl Embedded {
         group: &str,
         operation: impl FnOnce(&mut State, &str, &str) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let (topic, group) = (topic.to_owned(), group.to_owned());
+        let topic = topic.to_owned();
+        let group = group.to_owned();
         self.call(move |state| operation(state, &topic, &group)).await
     }
 }
@@ -168,7 +169,8 @@ impl Handle for Embedded {
 #[async_trait]
 impl Broker for Embedded {
     async fn create_topic(&self, topic: &str, config: &TopicConfig) -> Result<()> {
-        let (topic, config) = (topic.to_owned(), config.clone());
+        let topic = topic.to_owned();
+        let config = config.clone();
         self.call(move |state| state.create_topic(&topic, config)).await
     }
 
@@ -192,7 +194,8 @@ impl Broker for Embedded {
     }
 
     async fn publish_delayed(&self, topic: &str, message: Message, due: Due) -> Result<Published> {
-        let (topic, due) = (topic.to_owned(), Some((due, wall_clock())));
+        let topic = topic.to_owned();
+        let due = Some((due, wall_clock()));
         self.call(move |state| state.publish(&topic, &message, due)).await
     }
 
@@ -245,7 +248,8 @@ impl Broker for Embedded {
     }
 
     async fn resolve_all(&self, topic: &str, group: &str, resolution: Resolution) -> Result<u64> {
-        let (mut resolved, mut end) = (0, None);
+        let mut resolved = 0;
+        let mut end = None;
         loop {
             let batch = move |state: &mut State, topic: &str, group: &str| {
                 state.resolve_batch(topic, group, end, resolution)
@@ -267,7 +271,8 @@ impl Broker for Embedded {
     }
 
     async fn ensure_topic(&self, topic: &str, config: &TopicConfig) -> Result<TopicConfig> {
-        let (topic, config) = (topic.to_owned(), config.clone());
+        let topic = topic.to_owned();
+        let config = config.clone();
         self.call(move |state| {
             state
                 .topic_config(&topic)
@@ -294,10 +299,12 @@ struct EmbeddedSession {
 #[async_trait]
 impl Session for EmbeddedSession {
     async fn fetch(&self, max: usize) -> Result<Vec<Lease>> {
-        let (names, (responder, response)) = (Arc::clone(&self.names), oneshot::channel());
+        let names = Arc::clone(&self.names);
+        let (responder, response) = oneshot::channel();
         self.broker.submit(Box::new(move |engine| engine.fetch(names, max.max(1), responder))).await?;
         let give_back = |leases: Vec<Lease>| {
-            let (broker, names) = (self.broker.clone(), Arc::clone(&self.names));
+            let broker = self.broker.clone();
+            let names = Arc::clone(&self.names);
             handover::detach(leases.first().map_or(Duration::ZERO, |lease| lease.timeout), async move {
                 broker.submit(Box::new(move |engine| engine.release(&names, &leases))).await
             });
@@ -306,7 +313,8 @@ impl Session for EmbeddedSession {
     }
 
     async fn settle(&self, lease: &Lease, settlement: Settlement) -> Result<()> {
-        let (names, receipt) = (Arc::clone(&self.names), Receipt::of(lease));
+        let names = Arc::clone(&self.names);
+        let receipt = Receipt::of(lease);
         self.broker.call(move |state| state.settle(&names.0, &names.1, receipt, &settlement)).await
     }
 }
@@ -336,8 +344,10 @@ async fn run(
     checks_store: bool,
     publisher: Publisher<BrokerStatus, BrokerEvent>,
 ) -> Result<()> {
-    let (started, epoch) = (Instant::now(), engine.now());
-    let (mut batch, mut is_disk_full) = (Vec::new(), false);
+    let started = Instant::now();
+    let epoch = engine.now();
+    let mut batch = Vec::new();
+    let mut is_disk_full = false;
     let mut check_due = std::pin::pin!(sleep_until(started + CHECK_INTERVAL));
     loop {
         let timer = engine.next_timer();
@@ -355,7 +365,8 @@ async fn run(
         if batch.iter().any(Option::is_none) {
             inbox.close();
         }
-        let (now, requests) = (epoch + millis(started.elapsed()), batch.drain(..).flatten().collect());
+        let now = epoch + millis(started.elapsed());
+        let requests = batch.drain(..).flatten().collect();
         let step = move || {
             engine.step(now, requests);
             engine

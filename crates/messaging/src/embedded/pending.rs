@@ -148,7 +148,9 @@ impl Pending {
         }
         self.leased -= usize::from(slot.lease.is_some());
         self.leased += usize::from(lease.is_some());
-        (slot.attempts, slot.lease, slot.due) = (attempts, lease, due);
+        slot.attempts = attempts;
+        slot.lease = lease;
+        slot.due = due;
     }
 
     /// Makes the next message whose timer has ended ready, and returns it with its attempts.

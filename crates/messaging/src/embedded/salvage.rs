@@ -72,7 +72,8 @@ impl Embedded {
     /// before the next try.
     #[doc(alias("repair", "recover", "fsck"))]
     pub async fn salvage(damaged: impl AsRef<Path>, new: impl AsRef<Path>) -> Result<SalvageReport> {
-        let (damaged, new) = (damaged.as_ref().to_owned(), new.as_ref().to_owned());
+        let damaged = damaged.as_ref().to_owned();
+        let new = new.as_ref().to_owned();
         let copy = move || {
             if !damaged.is_dir() {
                 return Err(Error::NotFound { what: format!("a message log in {}", damaged.display()) });
@@ -140,7 +141,8 @@ struct Topic {
 impl<S: Disk, D: Disk> Copier<S, D> {
     /// Reads the definitions. If a deletion is lost and a name is used twice, the newer one counts.
     fn topics(&mut self, owners: &BTreeSet<u64>) -> Result<Vec<Topic>> {
-        let (mut topics, mut undefined) = (BTreeMap::new(), BTreeSet::new());
+        let mut topics = BTreeMap::new();
+        let mut undefined = BTreeSet::new();
         for &stream in owners.range(2..) {
             let Some(state) = self.source.state(stream.into()) else {
                 undefined.insert(stream);
@@ -205,7 +207,9 @@ impl<S: Disk, D: Disk> Copier<S, D> {
             &encode(&Definition::Topic { name: name.clone(), config: StoredTopic(config) })?,
         )?;
         let (relocated, lost_relocated) = self.copy_relocated(stream + RELOCATED, lacks_group)?;
-        let (range, mut pending, mut cursors) = (self.range(stream), BTreeSet::new(), Vec::new());
+        let range = self.range(stream);
+        let mut pending = BTreeSet::new();
+        let mut cursors = Vec::new();
         for (group, (stream, first, definition)) in groups {
             self.target.set_state(stream, &definition)?;
             let retained = |window: Range<u64>| {
@@ -260,7 +264,8 @@ impl<S: Disk, D: Disk> Copier<S, D> {
 
     /// Returns the index of each relocated message in the source, and whether a record is lost.
     fn copy_relocated(&mut self, stream: u64, lacks_group: bool) -> Result<(BTreeMap<u64, u64>, bool)> {
-        let (mut relocated, mut lost_relocated) = (BTreeMap::new(), false);
+        let mut relocated = BTreeMap::new();
+        let mut lost_relocated = false;
         for index in self.range(stream) {
             let Some(record) = self.read(stream, index)? else {
                 lost_relocated = true;
@@ -276,7 +281,8 @@ impl<S: Disk, D: Disk> Copier<S, D> {
 
     /// Keeps the relocated jobs of a queue that has lost its group, for the next one.
     fn hold(&mut self, topic: &str, sequences: Vec<u64>, first: u64) -> Result<()> {
-        let (stream, config) = (self.next_stream, GroupConfig::default());
+        let stream = self.next_stream;
+        let config = GroupConfig::default();
         self.next_stream += 2;
         self.target.set_state(stream, &encode(&define_group(topic, VACANT, &config, first))?)?;
         self.make_pending(stream, &sequences)
@@ -308,7 +314,8 @@ impl<S: Disk, D: Disk> Copier<S, D> {
         first: u64,
         retained: impl Fn(Range<u64>) -> Vec<u64>,
     ) -> Result<()> {
-        let (mut cursor, mut in_doubt) = (first, !self.source.has_start(stream.into()));
+        let mut cursor = first;
+        let mut in_doubt = !self.source.has_start(stream.into());
         for index in self.range(stream) {
             let Some(record) = self.read(stream, index)? else {
                 in_doubt = true;
@@ -328,7 +335,8 @@ impl<S: Disk, D: Disk> Copier<S, D> {
     }
 
     fn copy_dead_letters(&mut self, stream: u64, (topic, group): (&str, &str)) -> Result<()> {
-        let (range, mut lost) = (self.range(stream), BTreeSet::new());
+        let range = self.range(stream);
+        let mut lost = BTreeSet::new();
         self.target.start_at(stream, range.start.max(1))?;
         for index in range {
             let Some(record) = self.read(stream, index)? else {

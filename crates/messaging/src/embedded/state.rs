@@ -100,8 +100,8 @@ impl State {
 
     pub(super) fn delete_topic(&mut self, name: &str) -> Result<()> {
         let topic = self.topic(name)?;
-        let (stream, groups) =
-            (topic.messages.stream, Vec::from_iter(topic.groups.values().map(|group| group.stream)));
+        let stream = topic.messages.stream;
+        let groups = Vec::from_iter(topic.groups.values().map(|group| group.stream));
         self.topics.remove(name);
         groups.into_iter().chain([stream]).try_for_each(|stream| self.undefine(stream))
     }
@@ -116,7 +116,8 @@ impl State {
             config.check_update(&old.config, topic, name)?;
             config.start = old.config.start;
             if old.config != config {
-                let (stream, first) = (old.stream, old.first);
+                let stream = old.stream;
+                let first = old.first;
                 self.begin_write()?;
                 self.define(Some(stream), &define_group(topic, name, &config, first))?;
                 self.group(topic, name)?.0.config = config;
@@ -127,7 +128,8 @@ impl State {
             self.begin_write()?;
             return self.succeed(topic, VACANT, name, config);
         }
-        let (messages, end) = (state.messages.stream, state.messages.end(&*self.store));
+        let messages = state.messages.stream;
+        let end = state.messages.end(&*self.store);
         let first = match config.start {
             Start::Earliest => state.messages.first,
             Start::Next => end,
@@ -175,7 +177,8 @@ impl State {
 
     pub(super) fn lease(&mut self, topic: &str, group: &str, max: usize) -> Result<Vec<Lease>> {
         self.next_token += 1;
-        let (token, now) = (self.next_token, self.now);
+        let token = self.next_token;
+        let now = self.now;
         let (group, messages, store) = self.group(topic, group)?;
         group.lease(store, messages, max, token, now)
     }
@@ -236,7 +239,8 @@ impl State {
         resolution: Resolution,
     ) -> Result<(u64, u64)> {
         let (group, _, store) = self.group(topic, name)?;
-        let (end, mut count) = (end.unwrap_or(group.dead.next_id(store)), 0);
+        let end = end.unwrap_or(group.dead.next_id(store));
+        let mut count = 0;
         while count < 1024 && (count == 0 || self.disk_full || self.store.has_room()) {
             let disk_full = self.disk_full;
             let dead = &self.group(topic, name)?.0.dead;

@@ -54,7 +54,8 @@ impl TopicState {
             self.groups.values_mut().for_each(|group| group.observe(sequence, &entry));
         }
         self.release(relocated);
-        let (range, mut reader) = (store.range(self.messages.stream), Reader::new(self.messages.stream));
+        let range = store.range(self.messages.stream);
+        let mut reader = Reader::new(self.messages.stream);
         for sequence in range.clone() {
             let record = reader.get(store, sequence)?;
             let (entry, _) = decode::<Entry>(&record)?;

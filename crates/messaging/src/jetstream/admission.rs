@@ -57,7 +57,8 @@ impl Admission {
     where
         F: Future<Output = Result<(TopicConfig, StreamInfo)>> + Send + 'static,
     {
-        let (admission, message) = (Arc::clone(self), message.clone());
+        let admission = Arc::clone(self);
+        let message = message.clone();
         let published = in_abortable_task(async move {
             let permit = match admission.spend(&message)? {
                 None => admission.renew(&message, patience, load).await?,
@@ -81,7 +82,9 @@ impl Admission {
         let busy =
             || Failure::transient(Outcome::NotDone, "earlier publishes to the topic have no answer yet");
         let renewal = timeout(patience, self.renewal.lock()).await.map_err(|_| busy())?;
-        let (_renewal, started, bytes) = (renewal, Instant::now(), message.size());
+        let _renewal = renewal;
+        let started = Instant::now();
+        let bytes = message.size();
         loop {
             if let Some(permit) = self.spend(message)? {
                 return Ok(Some(permit));
@@ -194,7 +197,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_unpolled_renewal_blocks_no_other() {
-        let (admission, message) = (Arc::new(Admission::default()), Message::new("hi".into()));
+        let admission = Arc::new(Admission::default());
+        let message = Message::new("hi".into());
         let load = || async {
             sleep(Duration::from_millis(10)).await;
             Err(Error::Closed)
@@ -207,7 +211,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_unpolled_publish_does_not_keep_the_last_room() {
-        let (admission, message) = (Arc::new(Admission::default()), Message::new("hi".into()));
+        let admission = Arc::new(Admission::default());
+        let message = Message::new("hi".into());
         // The topic is empty each time, because a consumer keeps up.
         let load = || async {
             let config =

@@ -17,7 +17,8 @@ use crate::nats::api::ConsumerInfo;
 use crate::{Message, Retention};
 
 pub(super) async fn list(group: &RemoteGroup, after: u64, max: usize) -> Result<Vec<Message>> {
-    let (consumers, mut messages) = (group.consumers().await?, Vec::new());
+    let consumers = group.consumers().await?;
+    let mut messages = Vec::new();
     let lanes = unacknowledged(group, &consumers).await?;
     let mut heads = try_join_all(lanes.iter().map(|lane| lane.next(after))).await?;
     let mut bytes = 0;
@@ -105,8 +106,11 @@ async fn discard(session: &RemoteSession, last: u64) -> Result<()> {
 
 /// Reads on until a message that was never delayed, since the later ones are younger.
 async fn lane_age(lane: &Unacknowledged<'_>) -> Result<Option<Duration>> {
-    let (now, delivered) = (wall_clock(), lane.info.delivered.stream_seq);
-    let (mut oldest, mut after, mut unexplained) = (None, 0, lane.info.num_ack_pending);
+    let now = wall_clock();
+    let delivered = lane.info.delivered.stream_seq;
+    let mut oldest = None;
+    let mut after = 0;
+    let mut unexplained = lane.info.num_ack_pending;
     for step in 0..3 * SCAN_MAX {
         if unexplained == 0 || step == 2 * SCAN_MAX {
             after = after.max(delivered);

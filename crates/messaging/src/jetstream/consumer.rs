@@ -81,7 +81,9 @@ impl Lane<'_> {
 
     /// `action` is `create`, `update` or empty for either. NATS 2.9 ignores it.
     pub(super) async fn store(self, settings: &Settings, action: &str) -> Result<()> {
-        let (root, lane, config) = (&self.topic.root, self.index, &settings.config);
+        let root = &self.topic.root;
+        let lane = self.index;
+        let config = &settings.config;
         let filter = match (config.order, config.filter.as_str()) {
             (Order::Unordered, ">") => String::new(),
             (Order::Unordered, filter) => format!("{root}.log.*.{filter}"),
@@ -108,7 +110,9 @@ impl Lane<'_> {
                 "max_deliver": -1,
             },
         });
-        let (api, verb, path) = (&self.topic.api, "CONSUMER.DURABLE.CREATE", self.path());
+        let api = &self.topic.api;
+        let verb = "CONSUMER.DURABLE.CREATE";
+        let path = self.path();
         let send = async |request: Value| {
             if action != "create" {
                 return api.command(verb, &path, request).await;

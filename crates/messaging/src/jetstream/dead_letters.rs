@@ -16,8 +16,8 @@ pub(super) struct DeadLetters<'a>(pub(super) &'a RemoteGroup);
 impl DeadLetters<'_> {
     /// Stores a copy of a delivered message. A repeat is deduplicated.
     pub(super) async fn add(&self, message: &Message, reason: &str) -> Result<()> {
-        let (RemoteGroup { topic, name, created, .. }, config) =
-            (self.0, &self.0.recent_settings().await?.config);
+        let RemoteGroup { topic, name, created, .. } = self.0;
+        let config = &self.0.recent_settings().await?.config;
         let side = self.0.side_info(&self.subject()).await?;
         if side.state.subjects.values().sum::<u64>() >= config.dead_letters_max.into()
             || side.state.bytes + message.size() > usable_bytes(&side)
@@ -42,7 +42,9 @@ impl DeadLetters<'_> {
     }
 
     pub(super) async fn list(&self, mut after: u64, max: usize) -> Result<Vec<DeadLetter>> {
-        let (topic, subject, mut letters) = (&self.0.topic, self.subject(), Vec::new());
+        let topic = &self.0.topic;
+        let subject = self.subject();
+        let mut letters = Vec::new();
         while letters.len() < max && after < u64::MAX {
             let next = Select::Next(&subject, after + 1);
             let Some(found) = topic.api.get(&topic.side_stream, next).await? else { break };

@@ -90,7 +90,8 @@ impl Receipt {
         let tokens = subject.strip_prefix("$JS.ACK.")?.split('.');
         // Newer servers can add a domain and an account before the stream and consumer.
         let mut numbers = tokens.clone().skip(if tokens.count() == 7 { 2 } else { 4 });
-        let (deliveries, sequence) = (numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?);
+        let deliveries = numbers.next()?.parse().ok()?;
+        let sequence = numbers.next()?.parse().ok()?;
         let published_at = UNIX_EPOCH.checked_add(Duration::from_nanos(numbers.nth(1)?.parse().ok()?));
         Some(Self { deliveries, sequence, published_at })
     }
@@ -145,7 +146,8 @@ mod tests {
     #[test]
     fn the_headers_are_frozen() {
         let mut message = Message::new(Bytes::new());
-        (message.id, message.key) = (Some("a-1".into()), Some("k 1".into()));
+        message.id = Some("a-1".into());
+        message.key = Some("k 1".into());
         message.headers = [("x".into(), "1&2".into()), ("y".into(), "=".into())].into();
         let copy = copy_headers(&message, "g.1", "op");
         for (name, value) in [

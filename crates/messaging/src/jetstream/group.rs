@@ -60,7 +60,8 @@ impl RemoteGroup {
         let (topic_config, StreamInfo { state, .. }) = topic.load().await?;
         topic.note_existing();
         if topic_config.retention == Retention::UntilAcked {
-            let (names, own) = (topic.api.consumer_names(&topic.stream).await?, format!("{name}~"));
+            let names = topic.api.consumer_names(&topic.stream).await?;
+            let own = format!("{name}~");
             topic_config
                 .check_group(&config, names.iter().filter(|other| !other.starts_with(&own)).count())?;
         }
@@ -98,7 +99,8 @@ impl RemoteGroup {
         check_name("group", name).map_err(|_| missing(&topic, name))?;
         let info = Lane { topic: &topic, group: name, index: 0 }.info().await?;
         let settings = Settings::of(&info, name)?;
-        let (lanes, settings) = (lanes(&settings.config), remember(&topic, name, settings));
+        let lanes = lanes(&settings.config);
+        let settings = remember(&topic, name, settings);
         Ok(Self { topic, name: name.to_owned(), lanes, created: info.created, settings })
     }
 
@@ -145,7 +147,8 @@ impl RemoteGroup {
     pub(super) async fn fit_limit(&self, waiting: Waiting) -> Result<()> {
         let lane = self.lane(self.lanes - 1);
         let info = lane.info().await?;
-        let (settings, pending) = (Settings::of(&info, &self.name)?, info.num_ack_pending);
+        let settings = Settings::of(&info, &self.name)?;
+        let pending = info.num_ack_pending;
         let is_tight = pending > settings.delayed_places + u64::from(settings.config.pending_max) / 2;
         if (is_tight && waiting == Waiting::More) || settings.delayed_places > 4 * pending {
             lane.store(&Settings { delayed_places: 2 * pending, ..settings }, "update").await?;
@@ -197,7 +200,8 @@ impl RemoteGroup {
     /// Adds the gap between the group's position and the topic's `first` message to the stored count, which it
     /// returns. The server keeps no such count, and the gap closes with the next delivery.
     pub(super) async fn count_dropped(&self, first: u64, consumers: &[ConsumerInfo]) -> Result<u64> {
-        let (api, subject) = (&self.topic.api, self.side_subject("dropped"));
+        let api = &self.topic.api;
+        let subject = self.side_subject("dropped");
         let next = consumers.iter().map(|info| info.delivered.stream_seq + 1).max().unwrap_or(first);
         let (version, old) = match api.get(&self.topic.side_stream, Select::Last(&subject)).await? {
             Some(stored) => (stored.sequence, serde_json::from_slice(&stored.payload).map_err(refused)?),
@@ -241,10 +245,8 @@ pub(super) fn can_drop(config: &TopicConfig) -> bool {
 pub(super) async fn refunded(topic: &RemoteTopic, group: &str) -> Result<BTreeSet<u64>> {
     let query = json!({ "subjects_filter": format!("{}.dropped.*", topic.root) });
     let info: Option<StreamInfo> = found(topic.api.call("STREAM.INFO", &topic.side_stream, query).await)?;
-    let (subjects, own) = (
-        info.ok_or_else(|| missing(topic, group))?.state.subjects,
-        format!("{}.dropped.{group}~", topic.root),
-    );
+    let subjects = info.ok_or_else(|| missing(topic, group))?.state.subjects;
+    let own = format!("{}.dropped.{group}~", topic.root);
     Ok(subjects.keys().filter_map(|subject| subject.strip_prefix(&own)?.parse().ok()).collect())
 }
 
@@ -283,7 +285,8 @@ async fn update(
 
 /// Gives new settings to this broker's users of the group.
 fn remember(topic: &RemoteTopic, group: &str, settings: Settings) -> Arc<Cached> {
-    let (mut groups, read) = (lock(&topic.groups), (Arc::new(settings), Instant::now()));
+    let mut groups = lock(&topic.groups);
+    let read = (Arc::new(settings), Instant::now());
     if let Some(settings) = groups.get(group).and_then(Weak::upgrade) {
         *lock(&settings) = read;
         return settings;

@@ -131,7 +131,8 @@ async fn follow(
     shutdown: ShutdownSignal,
 ) -> Result<()> {
     while !api.is_closed() {
-        let (is_connected, mut has_changed) = (api.is_connected(), false);
+        let is_connected = api.is_connected();
+        let mut has_changed = false;
         publisher.update_status(|status| {
             has_changed = std::mem::replace(&mut status.is_connected, is_connected) != is_connected;
             has_changed

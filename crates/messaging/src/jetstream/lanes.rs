@@ -86,7 +86,8 @@ impl Lanes {
             pulled: now,
             until: now,
         };
-        let (lanes, bytes_max) = ((0..count).map(lane).collect(), PULL_BYTES.max(2 * message_bytes_max));
+        let lanes = (0..count).map(lane).collect();
+        let bytes_max = PULL_BYTES.max(2 * message_bytes_max);
         Self {
             lanes,
             can_watch,
@@ -106,7 +107,9 @@ impl Lanes {
     pub(super) fn take_lost(&mut self, now: Instant) -> Option<usize> {
         let lost = self.lanes.iter_mut().filter(|lane| lane.remaining > 0 && lane.until <= now);
         lost.fold(None, |_, lane| {
-            (lane.remaining, lane.has_work, lane.is_lost) = (0, false, true);
+            lane.remaining = 0;
+            lane.has_work = false;
+            lane.is_lost = true;
             Some(lane.last.lane)
         })
     }
@@ -119,7 +122,8 @@ impl Lanes {
     /// The server has answered again, so all that it sent earlier has arrived.
     pub(super) fn resume(&mut self, now: Instant) {
         for lane in self.lanes.iter_mut().filter(|lane| lane.is_lost) {
-            (lane.is_lost, lane.active) = (false, now);
+            lane.is_lost = false;
+            lane.active = now;
             if lane.remaining > 0 {
                 lane.hear(now, self.patience);
             }
@@ -139,12 +143,13 @@ impl Lanes {
     /// The next request for a consumer that has room for `room` messages.
     pub(super) fn next_request(&mut self, room: usize, now: Instant) -> Option<Request> {
         let (index, free) = self.next_lane(room, now)?;
-        let (lane, count) = (&self.lanes[index], self.lanes.len());
+        let lane = &self.lanes[index];
+        let count = self.lanes.len();
         let mut request = Request { lane: index, batch: 1, bytes_max: self.bytes_max, ..Request::default() };
         request.is_watch = !lane.has_work;
         if request.is_watch || !self.can_watch {
-            (request.expiry, request.heartbeat) =
-                (LONG_EXPIRY, self.patience.clamp(HEARTBEAT_MIN, HEARTBEAT_MAX));
+            request.expiry = LONG_EXPIRY;
+            request.heartbeat = self.patience.clamp(HEARTBEAT_MIN, HEARTBEAT_MAX);
         } else {
             // Leases count from the request, so it may take only a small part of one.
             let expiry_max = if self.is_ordered() { TURN } else { PULL_EXPIRY };
@@ -161,7 +166,10 @@ impl Lanes {
         request.id = self.last_id;
         let until = now + request.silence_max() + self.patience;
         let lane = &mut self.lanes[index];
-        (lane.last, lane.remaining, lane.active, lane.until) = (request, request.batch, now, until);
+        lane.last = request;
+        lane.remaining = request.batch;
+        lane.active = now;
+        lane.until = until;
         lane.pulled = if request.is_watch { lane.pulled } else { now };
         Some(request)
     }
@@ -211,7 +219,9 @@ impl Lanes {
                 (lane.remaining, lane.until, lane.has_work) = (0, now, was_used && !is_ordered)
             }
             Status::Ended(End::TooLarge, _) => {
-                (lane.remaining, lane.until, lane.has_work) = (0, now, true);
+                lane.remaining = 0;
+                lane.until = now;
+                lane.has_work = true;
                 // A message that is too large for a whole pull was stored under other limits.
                 if !was_used && lane.last.bytes_max == self.bytes_max {
                     self.bytes_max = self.bytes_max.saturating_mul(2);
@@ -265,7 +275,8 @@ impl Lane {
         if self.last.heartbeat.is_zero() {
             self.until = self.until.max(now + patience);
         } else if is_in_time {
-            (self.active, self.until) = (now, now + silence_max + patience);
+            self.active = now;
+            self.until = now + silence_max + patience;
         } else {
             self.is_lost = true;
         }
@@ -305,7 +316,8 @@ mod tests {
     fn busy_lanes_share_the_room_in_turns() {
         let now = Instant::now();
         let mut lanes = Lanes::new(17, true, SECOND, 1000, now);
-        let (mut pending, mut served) = (requests(&mut lanes, 2, now), Vec::new());
+        let mut pending = requests(&mut lanes, 2, now);
+        let mut served = Vec::new();
         while served.len() < 34 {
             let pulls = pending.iter().filter(|request| request.bytes_max > 1);
             assert!(pulls.map(|request| request.batch).sum::<usize>() <= 2);
@@ -338,7 +350,8 @@ mod tests {
     #[test]
     fn a_message_that_was_stuck_in_the_connection_has_an_old_lease() {
         for (can_watch, is_noticed) in [(true, true), (true, false), (false, true), (false, false)] {
-            let (sent, healed) = (Instant::now(), Instant::now() + 60 * SECOND);
+            let sent = Instant::now();
+            let healed = Instant::now() + 60 * SECOND;
             let mut lanes = Lanes::new(1, can_watch, SECOND, 1000, sent);
             let pull = lanes.next_request(2, sent).unwrap();
             if is_noticed {

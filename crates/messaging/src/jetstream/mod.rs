@@ -115,7 +115,8 @@ impl Checkable for JetStreamConfig {
 
 impl Default for JetStreamConfig {
     fn default() -> Self {
-        let (request_timeout, retry_timeout) = (Duration::from_secs(2), Duration::from_secs(30));
+        let request_timeout = Duration::from_secs(2);
+        let retry_timeout = Duration::from_secs(30);
         Self { namespace: "quorate".to_owned(), replicas: None, request_timeout, retry_timeout }
     }
 }
@@ -242,7 +243,8 @@ impl Broker for JetStream {
     }
 
     async fn publish_delayed(&self, topic: &str, message: Message, due: Due) -> Result<Published> {
-        let (topic, mut headers) = (self.topic(topic)?, format::headers(&message));
+        let topic = self.topic(topic)?;
+        let mut headers = format::headers(&message);
         let delay = due.delay(&message, &topic.recent_config().await?, wall_clock())?;
         match due {
             Due::At(time) if !delay.is_zero() => format::set_time(&mut headers, format::DUE, Some(time)),

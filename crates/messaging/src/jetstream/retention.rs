@@ -17,7 +17,8 @@ use crate::nats::api::{ConsumerInfo, Select};
 ///
 /// If the limits have refused a message of `refused_bytes`, and another publisher has made room for it since, it removes none.
 pub(super) async fn remove_acknowledged(topic: &RemoteTopic, refused_bytes: Option<u64>) -> Result<bool> {
-    let (RemoteTopic { api, stream, .. }, (config, info)) = (topic, topic.load().await?);
+    let RemoteTopic { api, stream, .. } = topic;
+    let (config, info) = topic.load().await?;
     if refused_bytes.is_some_and(|bytes| has_room(&config, &info, bytes)) {
         return Ok(true);
     }
@@ -29,7 +30,8 @@ pub(super) async fn remove_acknowledged(topic: &RemoteTopic, refused_bytes: Opti
     let consumers = try_join_all(names.iter().map(|name| api.consumer(stream, name))).await?;
     // A replica that has yet to hear of a new consumer says that there is none.
     let Some(consumers) = consumers.into_iter().collect::<Option<Vec<_>>>() else { return Ok(false) };
-    let (can_purge, share) = (topic.has_sound_consumers(), state.messages.div_ceil(16));
+    let can_purge = topic.has_sound_consumers();
+    let share = state.messages.div_ceil(16);
     let wanted = state.first_seq..state.first_seq + share.min(if can_purge { u64::MAX } else { DELETES_MAX });
     let needs = try_join_all(consumers.iter().map(|info| first_needed(topic, info, info.floor(), &wanted)));
     let prefix = wanted.start..needs.await?.into_iter().fold(wanted.end, u64::min);
@@ -59,7 +61,8 @@ async fn between_delayed(
     all: Range<u64>,
     count: u64,
 ) -> Result<Vec<u64>> {
-    let (mut delayed, mut end) = (BTreeSet::new(), all.end);
+    let mut delayed = BTreeSet::new();
+    let mut end = all.end;
     for (name, info) in consumers {
         let group = name.split('~').next().unwrap_or(name);
         let own = Unacknowledged::new(topic, group, info).with_hidden().await?.into_delayed().await?;
@@ -67,7 +70,9 @@ async fn between_delayed(
         end = end.min(first_needed(topic, info, floor, &all).await?);
         delayed.extend(own.into_iter().flatten());
     }
-    let (filter, mut from, mut found) = (format!("{}.log.>", topic.root), all.start, Vec::new());
+    let filter = format!("{}.log.>", topic.root);
+    let mut from = all.start;
+    let mut found = Vec::new();
     while from < end && (found.len() as u64) < count && !delayed.is_empty() {
         if !delayed.contains(&from) {
             let Some(next) = topic.api.get(&topic.stream, Select::Next(&filter, from)).await? else { break };
@@ -86,7 +91,8 @@ async fn first_needed(
     floor: u64,
     range: &Range<u64>,
 ) -> Result<u64> {
-    let (floor, filter) = (floor.max(range.start), &info.config.filter_subject);
+    let floor = floor.max(range.start);
+    let filter = &info.config.filter_subject;
     if filter.is_empty() || floor >= range.end {
         return Ok(floor);
     }

@@ -39,9 +39,12 @@ type Fetch = (usize, oneshot::Sender<Result<Vec<Lease>>>);
 
 impl RemoteSession {
     pub(super) async fn start(group: RemoteGroup) -> Result<Self> {
-        let (group, (commands, inbox)) = (Arc::new(group), mpsc::channel(16));
-        let (topic, (config, _)) = (&group.topic, group.topic.load().await?);
-        let (reply, largest) = (topic.api.inbox(), config.message_bytes_max.min(topic.payload_max) as usize);
+        let group = Arc::new(group);
+        let (commands, inbox) = mpsc::channel(16);
+        let topic = &group.topic;
+        let (config, _) = group.topic.load().await?;
+        let reply = topic.api.inbox();
+        let largest = config.message_bytes_max.min(topic.payload_max) as usize;
         let can_watch = topic.has_sound_consumers();
         let puller = Puller {
             lanes: Lanes::new(group.lanes, can_watch, topic.api.request_timeout, largest, Instant::now()),
@@ -100,7 +103,8 @@ struct Puller {
 
 impl Puller {
     async fn run(mut self, mut commands: mpsc::Receiver<Command>) {
-        let (mut timer, mut deadline) = (pin!(sleep(Duration::ZERO)), None);
+        let mut timer = pin!(sleep(Duration::ZERO));
+        let mut deadline = None;
         loop {
             tokio::select! {
                 command = commands.recv() => match command {
@@ -185,11 +189,13 @@ impl Puller {
         else {
             return self.receive_status(&received);
         };
-        let (now, headers) = (Instant::now(), received.headers.as_ref());
+        let now = Instant::now();
+        let headers = received.headers.as_ref();
         let (lane, own_subject) = self.group.topic.split_subject(&received.subject);
         let leased = self.lanes.on_message(lane, received.length + subject.len(), now);
         let mut message = format::message(own_subject, headers, received.payload, receipt.published_at);
-        (message.sequence, message.attempt) = (receipt.sequence, receipt.deliveries);
+        message.sequence = receipt.sequence;
+        message.attempt = receipt.deliveries;
         let is_for_other = headers.is_some_and(|headers| format::is_for_other(headers, &self.group.name));
         let settings = self.group.settings();
         let is_plain = message.attempt == 1
@@ -267,8 +273,8 @@ impl Puller {
     async fn pull(&mut self, mut now: Instant) -> Result<()> {
         let Some(&(max, _)) = self.fetches.front() else { return Ok(()) };
         let group = Arc::clone(&self.group);
-        let (api, subject) =
-            (&group.topic.api, |lane| group.topic.api.subject(PULL, &group.lane(lane).path()));
+        let api = &group.topic.api;
+        let subject = |lane| group.topic.api.subject(PULL, &group.lane(lane).path());
         if let Some(lane) = self.lanes.take_lost(now) {
             let error = api.silence(&subject(lane), api.request_timeout).into();
             if !matches!(error, Error::Unavailable { .. }) {
@@ -287,7 +293,8 @@ impl Puller {
         }
         while let Some(request) = self.lanes.next_request(room, now) {
             let Request { lane, id, batch, bytes_max, expiry, heartbeat, .. } = request;
-            let (expires, heartbeat) = (expiry.as_nanos(), heartbeat.as_nanos());
+            let expires = expiry.as_nanos();
+            let heartbeat = heartbeat.as_nanos();
             let body = format!(
                 r#"{{"batch":{batch},"max_bytes":{bytes_max},"expires":{expires},"idle_heartbeat":{heartbeat}}}"#
             );
@@ -324,7 +331,8 @@ impl Puller {
     }
 
     fn release(&mut self, lease: Lease) {
-        let (group, end) = (Arc::clone(&self.group), lease.sent.unwrap_or_else(Instant::now) + lease.timeout);
+        let group = Arc::clone(&self.group);
+        let end = lease.sent.unwrap_or_else(Instant::now) + lease.timeout;
         // After the lease has ended, the server would apply this to another consumer's delivery.
         if Instant::now() < end {
             self.releases

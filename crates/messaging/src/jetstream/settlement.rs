@@ -33,7 +33,8 @@ pub(super) async fn screen(
     if message.attempt > 1 {
         message.attempt = message.attempt.saturating_sub(group.refunds(message.sequence).await?).max(1);
     }
-    let (attempt, settings) = (message.attempt, group.settings());
+    let attempt = message.attempt;
+    let settings = group.settings();
     if is_for_other {
         finish(group, &lease).await?;
     } else if let Some(wait) = message.due_at.and_then(|due| due.duration_since(wall_clock()).ok()) {
@@ -65,7 +66,8 @@ async fn give_up(group: &RemoteGroup, lease: &Lease) -> Result<bool> {
 }
 
 async fn fail(group: &RemoteGroup, lease: &Lease, delay: Option<Duration>, reason: &str) -> Result<()> {
-    let (config, message) = (&group.recent_settings().await?.config, &lease.message);
+    let config = &group.recent_settings().await?.config;
+    let message = &lease.message;
     if message.attempt < config.deliveries_max {
         let delay = config.retry_delay(delay, message.sequence, message.attempt);
         nack(group, lease, delay).await?;
@@ -97,7 +99,8 @@ async fn give_back(group: &RemoteGroup, lease: &Lease, delay: Duration) -> Resul
 
 async fn finish(group: &RemoteGroup, lease: &Lease) -> Result<()> {
     answer(group, lease, "+ACK").await?;
-    let (message, deliveries) = (&lease.message, receipt(lease)?.deliveries);
+    let message = &lease.message;
+    let deliveries = receipt(lease)?.deliveries;
     if deliveries > 1 {
         let cleared = Box::pin(async {
             if deliveries > message.attempt {

@@ -129,7 +129,8 @@ impl RemoteTopic {
     ) -> Result<Published> {
         let framing: usize =
             headers.iter().flat_map(|(_, values)| values).map(|value| value.as_str().len()).sum();
-        let (bytes, max) = ((message.body.len() + framing) as u64, self.payload_max.saturating_sub(HEADROOM));
+        let bytes = (message.body.len() + framing) as u64;
+        let max = self.payload_max.saturating_sub(HEADROOM);
         if bytes > max {
             return Err(Error::TooLarge { bytes, max });
         }
@@ -147,8 +148,10 @@ impl RemoteTopic {
                 async move { topic.load().await }
             };
             let publish = {
-                let (api, subject, headers, body) =
-                    (Arc::clone(&self.api), subject.clone(), headers.clone(), message.body.clone());
+                let api = Arc::clone(&self.api);
+                let subject = subject.clone();
+                let headers = headers.clone();
+                let body = message.body.clone();
                 async move { api.publish(&subject, &headers, body, retry).await }
             };
             let admitted = self.admission.admit(message, self.api.retry_timeout, load, publish).await?;
@@ -263,7 +266,8 @@ impl RemoteTopic {
     /// Runs `work` under one of a group's locks in the side stream. It goes on without the lock if the holder seems
     /// dead, or if the server is too full to store it.
     pub(super) async fn locked<T>(&self, group: &str, lock: &str, work: impl Future<Output = T>) -> T {
-        let (lock, mut headers) = (format!("{}.dropped.{group}~{lock}", self.root), HeaderMap::new());
+        let lock = format!("{}.dropped.{group}~{lock}", self.root);
+        let mut headers = HeaderMap::new();
         headers.insert(NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, "0");
         let acquire = async {
             while let Ok(Stored::Conflict) =

@@ -51,7 +51,8 @@ impl<'a> Unacknowledged<'a> {
         if !self.is_exact() || self.hidden.len() > PROOF_MAX {
             return Ok(None);
         }
-        let (this, soon) = (&self, wall_clock() + CLOCK_MARGIN);
+        let this = &self;
+        let soon = wall_clock() + CLOCK_MARGIN;
         let checks = Vec::from_iter(self.hidden.iter().map(|&sequence| async move {
             let next = this.next(sequence.saturating_sub(1)).await;
             next.map(|next| next.is_some_and(|next| next.sequence == sequence && next.due_at > Some(soon)))
@@ -70,7 +71,8 @@ impl<'a> Unacknowledged<'a> {
 
     /// The first message after a sequence number that the consumer may still need.
     pub(super) async fn next(&self, mut after: u64) -> Result<Option<Message>> {
-        let (topic, undelivered) = (self.topic, self.info.delivered.stream_seq.saturating_add(1));
+        let topic = self.topic;
+        let undelivered = self.info.delivered.stream_seq.saturating_add(1);
         let filter = match self.info.config.filter_subject.as_str() {
             "" => &format!("{}.log.>", topic.root),
             filter => filter,
@@ -82,7 +84,8 @@ impl<'a> Unacknowledged<'a> {
             let next = Select::Next(filter, from.max(self.info.floor()));
             let Some(stored) = topic.api.get(&topic.stream, next).await? else { break };
             if !format::is_for_other(&stored.headers, self.group) {
-                let (subject, time) = (topic.split_subject(&stored.subject).1, Some(stored.time.into()));
+                let subject = topic.split_subject(&stored.subject).1;
+                let time = Some(stored.time.into());
                 let message = format::message(subject, Some(&stored.headers), stored.payload, time);
                 return Ok(Some(Message { sequence: stored.sequence, ..message }));
             }

@@ -43,7 +43,9 @@ impl Failover {
 async fn replace_silent(current: &watch::Sender<Arc<Client>>, given: &[ServerAddr], violations: &Violations) {
     loop {
         let client = current.borrow().clone();
-        let (statistics, mut received, mut silent) = (client.statistics(), 0, 0);
+        let statistics = client.statistics();
+        let mut received = 0;
+        let mut silent = 0;
         // Counting pauses ignores the time in which this process was stalled itself.
         while silent < SILENT_SECONDS_MAX {
             sleep(Duration::from_secs(1)).await;

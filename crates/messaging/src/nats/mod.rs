@@ -60,7 +60,8 @@ impl Connection {
     /// [`Error::Invalid`] for a malformed URL, [`Error::Refused`] for wrong credentials, or [`Error::Unavailable`] if no
     /// server accepts the connection.
     pub async fn connect(urls: &str) -> Result<Self> {
-        let (servers, violations) = (parse(urls)?, Violations::default());
+        let servers = parse(urls)?;
+        let violations = Violations::default();
         let client = dial(&servers, &violations).await.map_err(connect_error)?;
         let link = Failover::start(client, servers, Arc::clone(&violations));
         Ok(Self { violations, ..Self::new(link) })
@@ -116,7 +117,8 @@ type ConnectFailure = (ConnectErrorKind, BoxError);
 
 /// The client does not try the other servers if one dies or freezes during the handshake. Each attempt picks at random.
 async fn dial(servers: &[ServerAddr], violations: &Violations) -> Result<Client, ConnectFailure> {
-    let (started, mut attempts) = (Instant::now(), 0);
+    let started = Instant::now();
+    let mut attempts = 0;
     let limit = if servers.len() > 1 { HANDSHAKE_TIMEOUT } else { CONNECT_TIMEOUT };
     loop {
         attempts += 1;

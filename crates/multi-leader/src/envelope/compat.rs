@@ -61,7 +61,8 @@ pub(crate) fn decode(mut message: Message) -> Envelope {
             Payload::Pull(Pull { call, place, known, hold, policy: settles, wants_ages, is_skipping })
         }
         Message::Changes { call, place, behind, records, known } => {
-            let (known, ages) = (known.filter(|_| !is_partial), if is_v1 { vec![0; HOPS_MAX] } else { ages });
+            let known = known.filter(|_| !is_partial);
+            let ages = if is_v1 { vec![0; HOPS_MAX] } else { ages };
             Payload::Changes(Changes { call, place, behind, records, known, ages })
         }
         Message::Part { call, place, from, records, known } => {
@@ -114,14 +115,18 @@ impl Extension {
         }
         let actors = known.iter().filter(|(actor, _)| !is_reserved(*actor));
         let plain = VersionVector::from_counts(actors).unwrap_or_default();
-        let (mut extension, mut evicted) = (Self::default(), Vec::new());
+        let mut extension = Self::default();
+        let mut evicted = Vec::new();
         let Self { header, ages, wants_ages, is_partial, is_skipping, .. } = &mut extension;
         for (actor, count) in known.iter().filter(|(actor, _)| is_reserved(*actor)) {
-            let (argument, value) = (actor.get() as u64, count.saturating_sub(1));
+            let argument = actor.get() as u64;
+            let value = count.saturating_sub(1);
             match (actor.get() >> 64) as u8 {
                 SENDER => {
-                    (header.boot, header.wall) = (argument, value >> 2);
-                    (*wants_ages, *is_partial) = (value & 2 != 0, value & 1 != 0);
+                    header.boot = argument;
+                    header.wall = value >> 2;
+                    *wants_ages = value & 2 != 0;
+                    *is_partial = value & 1 != 0;
                 }
                 DIGEST => (header.witness, header.digest) = (argument, value),
                 MEMBER => header.roster.push((argument, value)),
@@ -209,7 +214,8 @@ mod tests {
 
     #[test]
     fn version_1_drops_the_later_fields_and_decodes_with_their_fallbacks() {
-        let (known, v1) = (vector([(1, 5)]), |payload| Envelope { protocol: Protocol::V1, payload });
+        let known = vector([(1, 5)]);
+        let v1 = |payload| Envelope { protocol: Protocol::V1, payload };
         for (sent, received) in [
             (changes(None, vec![7]), changes(None, vec![0; HOPS_MAX])),
             (changes(Some(known.clone()), vec![7]), changes(Some(known.clone()), vec![0; HOPS_MAX])),
@@ -227,7 +233,8 @@ mod tests {
             roster in btree_map(any::<u64>(), 0..=VALUE_MAX, 0..5), ages in vec(0..=VALUE_MAX, 0..5),
             is_skipping in any::<Option<bool>>(),
         ) {
-            let (evicted, known) = (vector(known.iter().copied().step_by(2)), vector(known));
+            let evicted = vector(known.iter().copied().step_by(2));
+            let known = vector(known);
             let header = Header { boot, wall, witness, digest, roster: roster.into_iter().collect() };
             for payload in [
                 Payload::Pull(Pull { call: 1, place: None, known: known.clone(), hold: true, policy: 2, wants_ages, is_skipping }),

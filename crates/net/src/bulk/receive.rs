@@ -222,7 +222,9 @@ impl Receiving {
             let text = format!("protocol {protocol} has no bulk handler; register one on the peer");
             return Err(Status::new(StatusCode::Unsupported, text));
         };
-        let (id, events, state) = (header.request, events.clone(), Mutex::default());
+        let id = header.request;
+        let events = events.clone();
+        let state = Mutex::default();
         let shared = Arc::new(Shared { id, window, idle_max, events, state });
         let offer = BulkOffer { from, protocol, channel: header.channel, head, shared: shared.clone() };
         let ending = Ending { shared: shared.clone(), result: None };
@@ -348,7 +350,9 @@ mod tests {
 
     #[test]
     fn unconsumed_chunks_pin_few_read_buffers() {
-        let (mut state, alive, window) = (State::default(), Arc::new(()), 1 << 20);
+        let mut state = State::default();
+        let alive = Arc::new(());
+        let window = 1 << 20;
         for number in 0..window / SHORT {
             let read = Read { bytes: vec![number as u8; READ_MAX], _alive: alive.clone() };
             let read = Bytes::from_owner(read);

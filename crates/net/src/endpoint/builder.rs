@@ -232,7 +232,8 @@ impl Builder {
         let (closing, closed) = watch::channel(false);
         let guard = ListenerGuard { reporter: shared.reporter.clone(), closing: closed.clone() };
         let listening = Listener::new(shared.clone(), closed).run(acceptor, invited);
-        let (alive, tasks) = (watch::Sender::new(0), Arc::default());
+        let alive = watch::Sender::new(0);
+        let tasks = Arc::default();
         let endpoint = Endpoint { shared, address, advertised, closing, alive, tasks, runtime };
         endpoint.spawn(async move {
             let _guard = guard;

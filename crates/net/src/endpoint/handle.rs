@@ -80,7 +80,8 @@ impl Drop for CancelGuard<'_> {
         let Self { endpoint: Endpoint { shared, alive, runtime, .. }, by } = *self;
         let is_cancelled = shared.reporter.stop.borrow().is_none();
         if is_cancelled {
-            let (guard, mut alive) = (DrainGuard(shared.reporter.clone()), alive.subscribe());
+            let guard = DrainGuard(shared.reporter.clone());
+            let mut alive = alive.subscribe();
             runtime.spawn(async move {
                 let _ = tokio::time::timeout(by, alive.wait_for(|alive| *alive == 0)).await;
                 guard.0.stopped(Stop::Shutdown);

@@ -32,7 +32,8 @@ impl Endpoint {
             Some(refusal) => AddressError::refused(address, refusal),
             None => AddressError::unreachable(address, error),
         })?;
-        let (node, up) = (theirs.identity.node, Attempt::Up(theirs.identity.boot));
+        let node = theirs.identity.node;
+        let up = Attempt::Up(theirs.identity.boot);
 
         let is_new = self.shared.peer(node).is_none() && self.shared.address_of(node).is_none();
         let mut attempts = self.adopt(&theirs, address, stream)?.attempt.subscribe();
@@ -63,7 +64,8 @@ impl Endpoint {
 
     /// Hands an identified stream to its node's link, unless that is connected to the same process.
     fn adopt(&self, theirs: &Hello, address: &str, stream: Stream) -> Result<Arc<Peer>, AddressError> {
-        let (node, boot) = (theirs.identity.node, theirs.identity.boot);
+        let node = theirs.identity.node;
+        let boot = theirs.identity.boot;
         let found = Some(stream.resolved.map_or_else(|| address.to_owned(), |resolved| resolved.to_string()));
         let locked = self.lock_open().ok_or(AddressError::Closed)?;
         let Some(peer) = self.known_peer(&locked, node) else {
@@ -76,7 +78,8 @@ impl Endpoint {
         location.address.get_or_insert_with(|| address.to_owned());
         let is_up = *peer.attempt.borrow() == Attempt::Up(boot);
         if !is_up {
-            (location.found, location.opened) = (found, Some(stream));
+            location.found = found;
+            location.opened = Some(stream);
             peer.attempt.send_modify(|attempt| {
                 if !matches!(attempt, Attempt::Up(_)) {
                     *attempt = Attempt::Pending;
@@ -100,7 +103,8 @@ async fn identify(
     let limit = shared.config.handshake_timeout;
     let connected = within(limit, "connecting", shared.connector.connect_seed(address)).await;
     let mut stream = connected.map_err(|error| (error.into(), None))?;
-    let (mut reader, ours) = (FrameReader::new(0), shared.hello(shared.local.node, Class::Main));
+    let mut reader = FrameReader::new(0);
+    let ours = shared.hello(shared.local.node, Class::Main);
     let identified =
         within(limit, "the handshake", handshake::identify(&mut stream, &mut reader, &ours)).await;
     if let Ok(theirs) = &identified {
@@ -117,7 +121,8 @@ async fn identify(
 
 /// Removes a suspended peer that is connected to another process, which may have taken over its address.
 async fn drop_if_superseded(shared: &Shared, found: &Hello) {
-    let (node, boot) = (found.identity.node, found.identity.boot);
+    let node = found.identity.node;
+    let boot = found.identity.boot;
     let is_superseded = |peer: Arc<Peer>| {
         peer.is_suspended() && matches!(*peer.attempt.borrow(), Attempt::Up(other) if other != boot)
     };

@@ -87,7 +87,8 @@ fn ten_thousand_hellos_are_frozen() {
     let mut rng = Rng::from_seed(3);
     let mut hash = Fingerprint::default();
     for _ in 0..10_000 {
-        let (cluster, node) = (ClusterId::new(rng.next_u64()), NodeId::new(rng.next_u64()));
+        let cluster = ClusterId::new(rng.next_u64());
+        let node = NodeId::new(rng.next_u64());
         let identity = NodeIdentity::new(cluster, node, BootId::new(rng.next_u64()));
         let class = if rng.chance(500_000) { Class::Main } else { Class::Bulk };
         let mut hello =
@@ -107,7 +108,8 @@ fn ten_thousand_hellos_are_frozen() {
 fn the_offer_of_an_integrity_protected_stream_is_frozen() {
     let identity = NodeIdentity::new(ClusterId::new(1), NodeId::new(2), BootId::new(3));
     let plain = Hello::new(identity, NodeId::new(4), Class::Main, 1 << 20);
-    let (sealed, mut bytes) = (Hello { integrity: super::Integrity::Sealed, ..plain }, plain.encode());
+    let sealed = Hello { integrity: super::Integrity::Sealed, ..plain };
+    let mut bytes = plain.encode();
     bytes[15] = 1;
     assert_eq!((sealed.encode(), Hello::decode(&bytes)), (bytes, Ok(sealed)));
     bytes[15] = 2;

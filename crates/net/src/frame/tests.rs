@@ -97,7 +97,8 @@ fn the_assemblers_fast_path_agrees_with_reassembly() {
 
 #[test]
 fn a_ping_flood_takes_no_memory() {
-    let (mut outbox, mut hoard) = (Outbox::new(32 << 10), NeverFlushes(0));
+    let mut outbox = Outbox::new(32 << 10);
+    let mut hoard = NeverFlushes(0);
     let mut write = |outbox: &mut Outbox| {
         assert!(outbox.poll_write(&mut Context::from_waker(Waker::noop()), &mut hoard).is_pending());
         hoard.0
@@ -112,7 +113,8 @@ fn a_ping_flood_takes_no_memory() {
 
 #[test]
 fn every_ping_is_answered() {
-    let (mut outbox, mut written) = (Outbox::new(32 << 10), Vec::new());
+    let mut outbox = Outbox::new(32 << 10);
+    let mut written = Vec::new();
     for _ in 0..10_000 {
         outbox.answer_ping();
     }
@@ -125,7 +127,8 @@ fn every_ping_is_answered() {
 #[test]
 fn unflushed_bytes_count_against_the_write_budget() {
     const BUDGET: usize = 32 << 10;
-    let (mut outbox, mut hoard) = (Outbox::new(BUDGET), NeverFlushes(0));
+    let mut outbox = Outbox::new(BUDGET);
+    let mut hoard = NeverFlushes(0);
     for _ in 0..1000 {
         if outbox.room() == Room::All {
             outbox.push(sample(), &Body::from(vec![7; 4000]));
@@ -337,10 +340,12 @@ proptest! {
         let objections =
             [Rejection::None, Rejection::Distrust, Rejection::OldBoot, Rejection::Full, Rejection::Unknown(200)];
         let objection = objections[usize::from(min % 5)];
-        let (continues, started) = (max % 2 == 1, cluster ^ boot);
+        let continues = max % 2 == 1;
+        let started = cluster ^ boot;
         let class = Class::Main;
         let versions = (min, max);
-        let (is_invitable, is_reverse) = (node & 1 == 1, node & 2 == 2);
+        let is_invitable = node & 1 == 1;
+        let is_reverse = node & 2 == 2;
         let plain = Hello::new(identity, expected, class, body_max as usize);
         let serial = Serial::from_wire(serial);
         let hello = Hello { versions, objection, continues, started, is_invitable, is_reverse, serial, ..plain };

@@ -10,8 +10,11 @@ async fn negotiated(
         Hello::new(identity, NodeId::new(to), Class::Main, 1 << 20)
     };
     let (near, far) = tokio::io::duplex(1024);
-    let (mut near, mut far) = (dialler(Stream::new(near)), acceptor(Stream::new(far)));
-    let (mut near_reader, mut far_reader, ours) = (FrameReader::new(0), FrameReader::new(0), hello(1, 2));
+    let mut near = dialler(Stream::new(near));
+    let mut far = acceptor(Stream::new(far));
+    let mut near_reader = FrameReader::new(0);
+    let mut far_reader = FrameReader::new(0);
+    let ours = hello(1, 2);
     tokio::try_join!(
         dial(&mut near, &mut near_reader, &ours, |_| Ok(())),
         accept(&mut far, &mut far_reader, |_| hello(2, 1), |_, _| Rejection::None),
@@ -55,7 +58,8 @@ proptest::proptest! {
     #[test]
     fn an_adopted_name_follows_the_fixed_fields(name in "[a-z]{1,9}", cut in 0..8usize) {
         let identity = NodeIdentity::new(ClusterId::new(1), NodeId::new(2), BootId::new(3));
-        let (plain, id) = (Hello::new(identity, NodeId::new(4), Class::Main, 1 << 20), ClusterId::from_name(name).unwrap());
+        let plain = Hello::new(identity, NodeId::new(4), Class::Main, 1 << 20);
+        let id = ClusterId::from_name(name).unwrap();
         let adopting = Hello { adopted: Some(id), ..plain };
         let bytes = adopting.encode_with_extensions();
         assert_eq!(bytes, [&plain.encode()[..], &id.get().to_le_bytes()].concat());

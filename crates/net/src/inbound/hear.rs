@@ -37,7 +37,8 @@ impl Inbound {
             match header.kind {
                 Kind::OneWay | Kind::Request => {
                     let mut incoming = Incoming::new(ProtocolId::new(header.protocol), body);
-                    (incoming.channel, incoming.access) = (header.channel, self.access);
+                    incoming.channel = header.channel;
+                    incoming.access = self.access;
                     incoming.lane = self.class.lane(header.lane)?;
                     if header.deadline_ms > 0 {
                         incoming.deadline = Some(Duration::from_millis(u64::from(header.deadline_ms)));
@@ -126,8 +127,10 @@ impl Inbound {
 
     #[inline(always)]
     fn begin(&mut self, cx: &mut Context<'_>, header: &Header, call: Incoming, now: Instant) {
-        let (request, lane) = (header.request, header.lane);
-        let (urgency, len) = (call.lane, call.body.len());
+        let request = header.request;
+        let lane = header.lane;
+        let urgency = call.lane;
+        let len = call.body.len();
         let place = match self.admit(&call) {
             Ok(place) => place,
             Err(status) => return self.answer(request, lane, Err(status)),
@@ -244,7 +247,8 @@ impl Inbound {
             Event::Accepted(id, offset) => {
                 let Some(stream) = self.streams.get(&id) else { return };
                 let mut header = Header::of_request(Kind::Accept, id);
-                (header.channel, header.deadline_ms) = (offset, stream.window());
+                header.channel = offset;
+                header.deadline_ms = stream.window();
                 self.outbox.push_urgent(header, &Body::new());
             }
             Event::Credit(id, granted) if self.streams.contains_key(&id) => {

@@ -111,7 +111,8 @@ impl Share {
     #[inline]
     pub(super) fn check(&self, lane: Lane, len: usize) -> Result<(), Status> {
         let Counts { calls, bytes } = self.counts(lane);
-        let (calls, bytes) = (calls.load(Ordering::Relaxed), bytes.load(Ordering::Relaxed));
+        let calls = calls.load(Ordering::Relaxed);
+        let bytes = bytes.load(Ordering::Relaxed);
         let has_room = bytes == 0 || bytes.saturating_add(len) <= self.bytes_max;
         if calls < self.calls_max && has_room {
             return Ok(());

@@ -26,7 +26,9 @@ impl BulkHandler for Stuck {
 
 fn bytes_of(kind: Kind, lane: u8, body: &'static [u8]) -> Vec<u8> {
     let mut header = Header::new(kind);
-    (header.lane, header.len, header.body_crc) = (lane, body.len() as u32, crc32c::crc32c(body));
+    header.lane = lane;
+    header.len = body.len() as u32;
+    header.body_crc = crc32c::crc32c(body);
     [&header.encode(), body].concat()
 }
 
@@ -116,7 +118,9 @@ async fn a_deferred_request_that_was_abandoned_is_not_started() {
         [(Kind::Request, 1, 0), (Kind::Request, 2, 10), (Kind::Request, 3, 20), (Kind::Cancel, 1, 0)]
     {
         let mut header = Header::of_request(kind, request);
-        (header.lane, header.protocol, header.deadline_ms) = (1, ProtocolId::USER.get(), deadline_ms);
+        header.lane = 1;
+        header.protocol = ProtocolId::USER.get();
+        header.deadline_ms = deadline_ms;
         inbound.reader.room().extend_from_slice(&header.encode());
     }
     inbound.hear(&mut cx, Instant::now()).expect("the frames are valid");
@@ -161,7 +165,8 @@ impl Handler for WithoutTask {
 #[tokio::test(start_paused = true)]
 async fn the_connection_polls_calls_without_a_task_and_drops_them_when_they_end() {
     let mut inbound = inbound(Class::Main, &EndpointConfig::default());
-    let (handler, protocol) = (Arc::new(WithoutTask::default()), ProtocolId::new(0x7001));
+    let handler = Arc::new(WithoutTask::default());
+    let protocol = ProtocolId::new(0x7001);
     let _registration = inbound.services.registry.register(protocol, handler.clone()).unwrap();
     let mut cx = Context::from_waker(Waker::noop());
     for (kind, request) in [(Kind::Request, 1), (Kind::Request, 2), (Kind::Request, 3), (Kind::Cancel, 2)] {

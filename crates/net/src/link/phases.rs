@@ -154,7 +154,8 @@ impl Link {
     /// Closes an idle link. What was queued just now fails as after a failed attempt.
     pub(crate) fn park(&self) {
         let mut state = self.lock();
-        (state.phase, state.is_parked) = (Phase::Closed, true);
+        state.phase = Phase::Closed;
+        state.is_parked = true;
         state.wake();
         let left = state.purge(Reason::Disconnected);
         drop((state, left));

@@ -160,7 +160,9 @@ impl Queues {
 
     pub(super) fn clear(&mut self) -> Vec<Queued> {
         let messages = self.lanes.iter_mut().flat_map(|queue| {
-            (queue.gaps, queue.bytes, queue.earliest) = (0, 0, None);
+            queue.gaps = 0;
+            queue.bytes = 0;
+            queue.earliest = None;
             std::mem::take(&mut queue.messages)
         });
         messages.filter_map(|(_, queued)| queued).collect()

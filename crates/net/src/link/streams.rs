@@ -177,7 +177,8 @@ impl Streams {
             let text = Status::new(StatusCode::Failed, "the sender cancelled the stream");
             pieces.push((on_bulk(Header::of_request(Kind::Reset, id)), crate::inbound::status_body(&text)));
         }
-        let (mut idle, mut taken) = (0, 0);
+        let mut idle = 0;
+        let mut taken = 0;
         while idle < self.open.len() && taken < budget {
             let after = (std::ops::Bound::Excluded(self.served), std::ops::Bound::Unbounded);
             let next = self.open.range(after).next().or_else(|| self.open.iter().next());

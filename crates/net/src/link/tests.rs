@@ -133,11 +133,10 @@ impl std::task::Wake for Waking {
 #[tokio::test(start_paused = true)]
 async fn tasks_are_woken_without_the_lock() {
     let link = Arc::new(Link::new(&EndpointConfig::default()));
-    let (task, owner) = (
-        Arc::new(Waking(link.clone(), AtomicUsize::new(0))),
-        Arc::new(Waking(link.clone(), AtomicUsize::new(0))),
-    );
-    let (task_waker, owner_waker) = (Waker::from(task.clone()), Waker::from(owner.clone()));
+    let task = Arc::new(Waking(link.clone(), AtomicUsize::new(0)));
+    let owner = Arc::new(Waking(link.clone(), AtomicUsize::new(0)));
+    let task_waker = Waker::from(task.clone());
+    let owner_waker = Waker::from(owner.clone());
     let waits = || assert!(link.poll_signal(&Context::from_waker(&task_waker), Room::All).0.is_pending());
     waits();
     link.send(Message::new(ProtocolId::USER, "x")).expect("there is room");

@@ -89,8 +89,11 @@ impl Arriving {
     async fn shake(&self, mut stream: Stream) -> Result<Option<Arrived>, HandshakeError> {
         let Self { shared, places, arrival, headroom } = self;
         let mut reader = FrameReader::new(0);
-        let (mut place, mut visit, mut link) = (None, None, None);
-        let (mut order, mut access) = (*arrival, Access::Member);
+        let mut place = None;
+        let mut visit = None;
+        let mut link = None;
+        let mut order = *arrival;
+        let mut access = Access::Member;
         // A TLS client without a certificate must not receive what is meant for the node that it claims to be.
         let is_anonymous = stream.is_sealed() && !stream.is_proven();
         // All is reserved before the reply, so that an accepted peer is not then disconnected or unknown.
@@ -99,7 +102,8 @@ impl Arriving {
             if access < Access::Member {
                 theirs.identity.node = shared.client_id(&theirs.identity);
             }
-            let (node, is_anonymous) = (theirs.identity.node, is_anonymous || access < Access::Member);
+            let node = theirs.identity.node;
+            let is_anonymous = is_anonymous || access < Access::Member;
             // A stream that began with an inquiry may have waited while the peer used other connections.
             order = shared.boots.arrival();
             if shared.boots.is_old(&theirs.met(*arrival)) {
@@ -157,8 +161,8 @@ impl Arriving {
         let address = address.ok_or_else(|| io::Error::other("the peer was removed"))?;
         let place = places.take(node, class, Caller::Peer, headroom).ok_or(Refusal::Full)?;
         let mut stream = shared.connect(node, &address).await?;
-        let (mut reader, ours) =
-            (FrameReader::new(0), Hello { is_reverse: true, ..shared.hello(node, class) });
+        let mut reader = FrameReader::new(0);
+        let ours = Hello { is_reverse: true, ..shared.hello(node, class) };
         let shaking = handshake::dial(&mut stream, &mut reader, &ours, |_| Ok(()));
         let (theirs, ()) = within(shared.config.handshake_timeout, "the handshake", shaking).await?;
         let theirs = Hello { class, continues, ..theirs };

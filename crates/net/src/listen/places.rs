@@ -123,7 +123,8 @@ mod tests {
     #[test]
     fn connections_of_one_peer_and_class_share_a_slot() {
         let places = Arc::new(Places::new(2));
-        let (one, two) = (NodeId::new(1), NodeId::new(2));
+        let one = NodeId::new(1);
+        let two = NodeId::new(2);
         let first = places.take(one, Class::Main, Caller::Client, Headroom::Whole);
         let renewed = places.take(one, Class::Main, Caller::Client, Headroom::Whole);
         let bulk = places.take(one, Class::Bulk, Caller::Client, Headroom::Whole);

@@ -97,7 +97,8 @@ impl<'a> Connection<'a> {
         class: Class,
     ) -> Self {
         reader.set_body_max(Header::BODY_MAX);
-        let (now, config) = (Instant::now(), &shared.config);
+        let now = Instant::now();
+        let config = &shared.config;
         let outbox = class.outbox().with_integrity(stream.integrity);
         Self {
             stream,
@@ -295,7 +296,8 @@ impl<'a> Connection<'a> {
     }
 
     fn speak(&mut self) {
-        let (now, budget) = (Instant::now(), self.outbox.budget());
+        let now = Instant::now();
+        let budget = self.outbox.budget();
         self.spoke = now;
         self.has_sent_data = true;
         let has_pieces = self.class == Class::Bulk && self.link.has_pieces();

@@ -80,7 +80,8 @@ impl Route {
     }
 
     async fn shake(&self, mut stream: Stream, continues: bool) -> Result<Dialled, HandshakeError> {
-        let (is_invitable, serial) = (self.class == Class::Main, self.shared.serials.next());
+        let is_invitable = self.class == Class::Main;
+        let serial = self.shared.serials.next();
         let hello = Hello { continues, is_invitable, serial, ..self.shared.hello(self.node, self.class) };
         let boots = &self.shared.boots;
         let arrival = boots.arrival();

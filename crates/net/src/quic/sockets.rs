@@ -29,7 +29,8 @@ struct Tasks {
 impl Sockets {
     /// Binds `address`. `secret` must be the same after a restart, and unknown to others.
     pub(super) fn bind(address: SocketAddr, secret: &[u8]) -> io::Result<(Self, Endpoint)> {
-        let (socket, tasks) = (udp(address)?, Arc::new(Tasks::default()));
+        let socket = udp(address)?;
+        let tasks = Arc::new(Tasks::default());
         let local = socket.local_addr()?;
         let endpoint = Endpoint::new(resetting(secret, local), None, socket, tasks.clone())?;
         Ok((Self { endpoints: Mutex::new(vec![(local, endpoint.clone())]), tasks }, endpoint))

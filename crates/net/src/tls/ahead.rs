@@ -40,7 +40,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for ReadAhead<S> {
                 this.buffer.resize(len, 0);
             }
             let mut ahead = ReadBuf::new(&mut this.buffer);
-            (this.from, this.to) = (0, 0);
+            this.from = 0;
+            this.to = 0;
             ready!(Pin::new(&mut this.inner).poll_read(cx, &mut ahead))?;
             this.to = ahead.filled().len();
         }
@@ -98,7 +99,8 @@ mod tests {
         near.write_all(&sent).await.expect("there is room");
         drop(near);
         let mut ahead = ReadAhead::new(far);
-        let (mut got, mut piece) = (Vec::new(), [0; 777]);
+        let mut got = Vec::new();
+        let mut piece = [0; 777];
         loop {
             let len = ahead.read(&mut piece).await.expect("nothing fails in memory");
             if len == 0 {

@@ -42,7 +42,8 @@ impl Tls {
     /// Binds an accepted stream to the nodes that its verified credential names, or to a client's access.
     pub(crate) fn bind(&self, mut stream: Stream, chain: Chain) -> io::Result<Stream> {
         let Some(leaf) = chain.first().cloned() else { return Ok(stream) };
-        let (tls, access) = (self.clone(), self.track(&mut stream, chain, Side::Client)?);
+        let tls = self.clone();
+        let access = self.track(&mut stream, chain, Side::Client)?;
         if access == Access::Member {
             return Ok(stream.proven(move |identity| tls.names_node(&leaf, identity.node)));
         }
@@ -61,7 +62,8 @@ impl Tls {
         node: Option<NodeId>,
     ) -> io::Result<Stream> {
         let named = chain.first().filter(|leaf| node.is_none_or(|node| self.names_node(leaf, node)));
-        let (tls, leaf) = (self.clone(), named.cloned().ok_or_else(|| untrusted(Mistrust::WrongName))?);
+        let tls = self.clone();
+        let leaf = named.cloned().ok_or_else(|| untrusted(Mistrust::WrongName))?;
         self.track(&mut stream, chain, Side::Server)?;
         Ok(stream.proven(move |identity| tls.names_node(&leaf, identity.node)))
     }
@@ -90,7 +92,8 @@ impl Tls {
 
     /// What a credential that a handshake has verified allows now.
     fn access_of(&self, chain: &Chain, side: Side) -> Option<Access> {
-        let ((leaf, intermediates), current) = (chain.split_first()?, self.current());
+        let (leaf, intermediates) = chain.split_first()?;
+        let current = self.current();
         match current.trusted {
             Trusted::Keys(keys) => keys
                 .access_of(leaf)

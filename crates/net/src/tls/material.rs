@@ -119,7 +119,8 @@ impl TlsMaterial {
             self.chain.split_first().ok_or(TlsError::Missing { part: TlsPart::Chain })?;
         let leaf = webpki::EndEntityCert::try_from(leaf)
             .map_err(|_| rustls::Error::from(CertificateError::BadEncoding))?;
-        let (roots, algorithms) = (self.root_store()?.roots, provider.signature_verification_algorithms.all);
+        let roots = self.root_store()?.roots;
+        let algorithms = provider.signature_verification_algorithms.all;
         let between = |early: UnixTime, late: UnixTime| {
             Duration::from_secs(late.as_secs().saturating_sub(early.as_secs()))
         };

@@ -110,7 +110,8 @@ impl Secret {
             Ok::<_, Error>(Key { access, hint, pair: Arc::new(CertifiedKey::new(vec![public.into()], key)) })
         };
         let keys = Arc::new(Keys(self.all().map(load).collect::<Result<_, _>>()?));
-        let (own, algorithms) = (&keys.0[0], provider.signature_verification_algorithms);
+        let own = &keys.0[0];
+        let algorithms = provider.signature_verification_algorithms;
         let verifier = |least| Arc::new(Verifier { keys: keys.clone(), least, algorithms });
         // QUIC's stateless resets need a key that no other node has.
         let mut unique = [0; 32];

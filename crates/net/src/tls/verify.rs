@@ -77,7 +77,8 @@ impl Chains {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<(), Error> {
-        let (mut authentic, mut foreign) = (Vec::new(), None);
+        let mut authentic = Vec::new();
+        let mut foreign = None;
         for (list, alone) in &self.each {
             match alone.verify(side, leaf, intermediates, now) {
                 Ok(()) => authentic.push(list),

@@ -24,10 +24,13 @@ impl Catalog {
     }
 
     fn read(reader: &mut Reader<'_>) -> Result<Self, Error> {
-        let (map, plan) = (PartitionMap::read(reader)?, Plan::read(reader)?);
-        let (revision, started) = (codec::counter(reader, "revision")?, reader.u32()? as usize);
-        let (done, bytes_done, cancelled) =
-            (reader.u32()? as usize, reader.u64()?, reader.flag("cancelled")?);
+        let map = PartitionMap::read(reader)?;
+        let plan = Plan::read(reader)?;
+        let revision = codec::counter(reader, "revision")?;
+        let started = reader.u32()? as usize;
+        let done = reader.u32()? as usize;
+        let bytes_done = reader.u64()?;
+        let cancelled = reader.flag("cancelled")?;
         let progress = Progress { done, bytes_done, cancelled, ..Progress::of(&plan) };
         Ok(Self { revision, plan, started, progress, ..Self::new(map) })
     }
@@ -39,14 +42,18 @@ impl Catalog {
             self.passed = reader.list(|reader| Ok((reader.u32()? as usize, PartitionId::read(reader)?)))?;
             self.stuck = reader.list(|reader| Ok(reader.u32()? as usize))?;
         }
-        let (begun, total) = (self.started.saturating_add(self.carried), self.progress.total);
+        let begun = self.started.saturating_add(self.carried);
+        let total = self.progress.total;
         codec::check(self.progress.done <= begun && begun <= total, "started")?;
         codec::check(self.passed.keys().all(|index| *index < self.started), "started")?;
         for _ in 0..reader.count(13)? {
-            let (index, phase, new_id) = (reader.u32()? as usize, reader.u8()?, PartitionId::read(reader)?);
+            let index = reader.u32()? as usize;
+            let phase = reader.u8()?;
+            let new_id = PartitionId::read(reader)?;
             let has_started = index < self.started || (self.submitted()..total).contains(&index);
             codec::check(has_started && !self.passed.contains_key(&index), "step")?;
-            let (operation, map) = (&self.plan.operations()[index], &self.map);
+            let operation = &self.plan.operations()[index];
+            let map = &self.map;
             codec::check(!self.conflicts(operation), "step")?;
             let step = match (phase, operation.source().zip(operation.target())) {
                 (FIRST, _) => Some(Step::first(operation, map, new_id)?),

@@ -43,7 +43,8 @@ struct Attempt {
 
 impl<'a, C: Cluster> Run<'a, C> {
     pub(super) fn new(executor: &'a Executor<C>, session: Session<'a, C>, scope: Scope) -> Self {
-        let (throttle, tasks) = ((Instant::now(), Duration::ZERO), JoinSet::new());
+        let throttle = (Instant::now(), Duration::ZERO);
+        let tasks = JoinSet::new();
         Self {
             executor,
             session,
@@ -102,7 +103,8 @@ impl<'a, C: Cluster> Run<'a, C> {
 
     /// Aborts the tasks of steps that the catalog no longer lists, and starts the missing ones.
     fn reconcile(&mut self) {
-        let (catalog, config) = (&self.session.catalog, &self.executor.config);
+        let catalog = &self.session.catalog;
+        let config = &self.executor.config;
         self.attempts.retain(|attempt| {
             let is_listed = index_of(catalog, &attempt.step).is_some();
             if !is_listed {
@@ -167,7 +169,8 @@ impl<'a, C: Cluster> Run<'a, C> {
 
     /// Whether the limits allow an operation beside those with these indices.
     fn fits(&self, operation: &Operation, others: &[usize]) -> bool {
-        let (operations, config) = (self.session.catalog.plan().operations(), &self.executor.config);
+        let operations = self.session.catalog.plan().operations();
+        let config = &self.executor.config;
         let nodes = |operation: &Operation| {
             let source = operation.source().filter(|_| !matches!(operation, Operation::Replace { .. }));
             source.into_iter().chain(operation.target())

@@ -220,11 +220,13 @@ pub(super) struct Reporter(Publisher<ExecutorStatus, ExecutorEvent>);
 
 impl Reporter {
     pub(super) fn catalog(&self, catalog: &Catalog) {
-        let (revision, is_idle) = (Some(catalog.revision()), catalog.is_idle());
+        let revision = Some(catalog.revision());
+        let is_idle = catalog.is_idle();
         self.0.update_status(|status| {
             let changed = status.revision != revision || (is_idle && status.error.is_some());
             if changed {
-                let (stuck, accepts_plans) = (Vec::from_iter(catalog.stuck()), catalog.accepts_plans());
+                let stuck = Vec::from_iter(catalog.stuck());
+                let accepts_plans = catalog.accepts_plans();
                 let is_current = |error: &Arc<RunError>| {
                     matches!(&**error, RunError::Step { step, .. } if catalog.steps().any(|(_, other)| *other == **step))
                 };

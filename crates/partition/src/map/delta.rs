@@ -44,12 +44,15 @@ impl Delta {
     }
 
     pub(super) fn read(reader: &mut Reader<'_>) -> Result<Self, Error> {
-        let (scheme, cluster) = (Scheme::read(reader)?, ClusterId::new(reader.u64()?));
-        let (since, version) = (reader.u64()?, codec::counter(reader, "version")?);
+        let scheme = Scheme::read(reader)?;
+        let cluster = ClusterId::new(reader.u64()?);
+        let since = reader.u64()?;
+        let version = codec::counter(reader, "version")?;
         let next_id = PartitionId::read(reader)?;
         let mut ids = BTreeSet::new();
         let entries: Vec<Entry> = reader.list(|reader| {
-            let (changed, partition) = (reader.u64()?, Partition::read(reader)?.with_cluster(cluster));
+            let changed = reader.u64()?;
+            let partition = Partition::read(reader)?.with_cluster(cluster);
             codec::check(since < changed && changed <= version, "changed")?;
             codec::check(partition.scheme == scheme, "scheme")?;
             codec::check(partition.id < next_id && ids.insert(partition.id), "partition")?;

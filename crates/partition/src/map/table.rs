@@ -115,7 +115,8 @@ impl<T: Start> Level<T> {
         let [first, last] = [indexed.first(), indexed.last()].map(|item| item.map_or(&[][..], T::start));
         self.prefix = first.iter().zip(last).take_while(|(a, b)| a == b).map(|(byte, _)| *byte).collect();
         self.heads = indexed.iter().map(|item| head(&item.start()[self.prefix.len()..])).collect();
-        (self.rests, self.spans) = (Vec::new(), Vec::new());
+        self.rests = Vec::new();
+        self.spans = Vec::new();
         if self.heads.windows(2).any(|pair| pair[0] == pair[1]) {
             for item in indexed {
                 let start = self.rests.len();

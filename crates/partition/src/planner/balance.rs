@@ -28,7 +28,8 @@ pub(super) fn balance(layout: &mut Layout, tolerance: f64) {
 
 /// The best of the next few moves off `host` that help.
 fn best_move(layout: &Layout, host: usize, cursor: &mut usize, tolerance: f64) -> Option<Shift> {
-    let (source, lowest) = (&layout.hosts[host], layout.lowest_level());
+    let source = &layout.hosts[host];
+    let lowest = layout.lowest_level();
     // This spares most searches for a target, each of which misses the cache.
     let may_help = |cost| source.level_without(cost) > layout.level_floor(cost) * (1.0 + tolerance);
     if !may_help(layout.cost_min) || layout.uniform && source.level_without(1) <= lowest {
@@ -43,7 +44,8 @@ fn best_move(layout: &Layout, host: usize, cursor: &mut usize, tolerance: f64) -
         if let Some(to) =
             (entry.movable && may_help(entry.cost)).then(|| layout.target(shard, Some(host))).flatten()
         {
-            let (high, low) = (source.level_without(entry.cost), layout.hosts[to].level_with(entry.cost));
+            let high = source.level_without(entry.cost);
+            let low = layout.hosts[to].level_with(entry.cost);
             let gain = (high - low) * entry.cost as f64;
             if high > low * (1.0 + tolerance)
                 && best.is_none_or(|(best, _)| gain > best)

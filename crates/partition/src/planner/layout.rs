@@ -71,7 +71,8 @@ pub(super) struct Shift {
 
 impl Layout {
     pub(super) fn new(planner: &Planner, map: &PartitionMap) -> Result<Self, PlanError> {
-        let ((hosts, names), mut problems) = (hosts(planner)?, Vec::new());
+        let (hosts, names) = hosts(planner)?;
+        let mut problems = Vec::new();
         let per_domain_max = per_domain_max(planner, &hosts, &names, &mut problems);
         let open = BTreeSet::from_iter(hosts.iter().filter(|host| host.accepts()).map(|host| host.domain));
         let spread = if planner.per_domain_max.is_some() { 0 } else { open.len() };
@@ -134,8 +135,11 @@ impl Layout {
         bytes: u64,
         (cost, load): (u64, u64),
     ) -> Result<(), PlanError> {
-        let (id, shard, replicas) = (partition.id, self.shards.len(), partition.replicas.len());
-        let (pinned, frozen) = (planner.pinned.contains(&id), planner.skipped.contains(&id));
+        let id = partition.id;
+        let shard = self.shards.len();
+        let replicas = partition.replicas.len();
+        let pinned = planner.pinned.contains(&id);
+        let frozen = planner.skipped.contains(&id);
         self.shards.push(Shard { id, bytes, cost, load, pinned, frozen, movable: false });
         for &node in partition.replicas() {
             // Node IDs are often consecutive.
@@ -267,7 +271,8 @@ impl Layout {
     }
 
     fn place(&mut self, shard: usize, host: usize, index: u32) {
-        let (entry, holder) = (&self.shards[shard], &mut self.hosts[host]);
+        let entry = &self.shards[shard];
+        let holder = &mut self.hosts[host];
         let domain = if holder.weight > 0 { holder.domain as u32 } else { u32::MAX };
         self.places.push(shard, Place { host: host as u32, domain, index });
         holder.cost += entry.cost;
@@ -276,7 +281,8 @@ impl Layout {
     }
 
     fn detach(&mut self, shard: usize, host: usize) {
-        let (entry, holder) = (&self.shards[shard], &mut self.hosts[host]);
+        let entry = &self.shards[shard];
+        let holder = &mut self.hosts[host];
         let index = self.places.remove(shard, host).index;
         holder.cost -= entry.cost;
         holder.load -= entry.load;
@@ -330,7 +336,8 @@ fn hosts(planner: &Planner) -> Result<(Vec<Host>, Vec<String>), PlanError> {
     if let Some(node) = nodes.iter().find(|node| located && weight(node) > 0 && node.location.is_none()) {
         return Err(PlanError::NoLocation(node.id));
     }
-    let (mut numbers, mut names) = (BTreeMap::new(), Vec::new());
+    let mut numbers = BTreeMap::new();
+    let mut names = Vec::new();
     let hosts = nodes.into_iter().map(|node @ Node { id, state, capacity, location, .. }| {
         let (zone, rack) = location.as_ref().map_or(("", ""), |location| (&location.zone, &location.rack));
         let rack = (planner.domain == FailureDomain::Rack).then_some(rack);

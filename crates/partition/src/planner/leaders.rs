@@ -54,7 +54,9 @@ impl Leaders<'_> {
 
     /// Passes leaderships from `source` along a shortest path to a node with a lower level, and returns that node.
     fn relieve(&mut self, source: usize) -> Option<usize> {
-        let (layout, mut parents, mut queue) = (self.layout, BTreeMap::new(), VecDeque::from([source]));
+        let layout = self.layout;
+        let mut parents = BTreeMap::new();
+        let mut queue = VecDeque::from([source]);
         let target = loop {
             let Some(from) = queue.pop_front() else {
                 parents.into_keys().chain([source]).for_each(|host| self.done[host] = true);

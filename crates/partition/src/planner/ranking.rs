@@ -49,7 +49,8 @@ impl<K: Ord + Copy> Ranking<K> {
             if open(*domain) {
                 let mut nodes = self.domains[*domain].iter().take_while(|(key, _)| *key < bound);
                 if let Some(&(key, node)) = nodes.find(|(_, node)| accepted(*node)) {
-                    (bound, best) = (key, Some(node));
+                    bound = key;
+                    best = Some(node);
                 }
             }
         }

@@ -9,7 +9,8 @@ use super::{NodeState, PlanError};
 pub(super) fn repair(layout: &mut Layout, replicas: usize) {
     let mut broken = Vec::new();
     for shard in 0..layout.shards.len() {
-        let (entry, count) = (&layout.shards[shard], layout.holders(shard).len());
+        let entry = &layout.shards[shard];
+        let count = layout.holders(shard).len();
         let misplaced = misplaced(layout, shard);
         if entry.frozen || (count == replicas && misplaced.is_none()) {
             continue;

@@ -117,7 +117,8 @@ async fn store(
     let valid = Vec::from_iter(valid);
     let headers =
         |message: &Message| serde_json::to_vec(&message.headers).ok().filter(|_| !message.headers.is_empty());
-    let (mut numbers, mut resume) = (Vec::<i64>::new(), 0_i64);
+    let mut numbers = Vec::<i64>::new();
+    let mut resume = 0_i64;
     // One statement passes a bounded number of messages in its search for room.
     while let rest @ [_, ..] = &valid[numbers.len()..] {
         let messages = || rest.iter().map(|(message, _)| *message);

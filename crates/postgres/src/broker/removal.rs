@@ -112,7 +112,9 @@ pub(super) async fn finish_deletions(database: &Database, topic: &str) -> Result
 ///
 /// The newest go first. A removal then releases no message that waits for its key, and new messages cannot prolong the call.
 async fn remove_in_parts(database: &Database, rows: Rows<'_>, owner: i32) -> Result<u64> {
-    let (statement, mut next, mut total) = (&rows.remove_part(), Some(i64::MAX), 0);
+    let statement = &rows.remove_part();
+    let mut next = Some(i64::MAX);
+    let mut total = 0;
     while let Some(last) = next {
         let part = database.transact(Retry::IfNotDone, |scope| {
             Box::pin(async move {

@@ -57,14 +57,16 @@ impl PgSession {
     pub(super) async fn open(postgres: Postgres, topic: String, group: String) -> Result<Self> {
         let found = catalog::group(postgres.database(), &topic, &group).await?;
         let cursor = Arc::new(Mutex::new(Cursor { after: (0, 0), rescan_at: Instant::now() }));
-        let (names, ids) = ((topic, group), (found.topic, found.id));
+        let names = (topic, group);
+        let ids = (found.topic, found.id);
         let is_ordered = found.config.order == Order::PerKey;
         Ok(Self(Arc::new(Shared { postgres, names, ids, is_ordered, cursor, room: 0.into() })))
     }
 
     async fn attempt(self, mut cursor: OwnedMutexGuard<Cursor>, max: i64) -> Result<Fetched> {
         let Shared { postgres, names, ids: (_, group), room, .. } = &*self.0;
-        let (database, known_room) = (&**postgres.database(), room.load(Ordering::Relaxed));
+        let database = &**postgres.database();
+        let known_room = room.load(Ordering::Relaxed);
         let after = (Instant::now() < cursor.rescan_at && known_room > 0).then_some(cursor.after);
         let wanted = if after.is_some() { max.min(known_room) } else { max };
         // If the commit is in doubt, its leases run out. An ordered group's other consumers wait for this transaction.
@@ -83,7 +85,8 @@ impl PgSession {
                 let head = head.ok_or_else(|| missing_group(&names.0, &names.1))?;
                 let (seqs, timeout): (Vec<i64>, _) =
                     (head.try_get("seqs")?, duration(head.try_get("timeout")?));
-                let (requested, mut leases) = (Instant::now(), Vec::with_capacity(seqs.len()));
+                let requested = Instant::now();
+                let mut leases = Vec::with_capacity(seqs.len());
                 if !seqs.is_empty() {
                     for row in database
                         .query("SELECT * FROM @.deliver($1, $2)")
@@ -151,7 +154,8 @@ impl Session for PgSession {
         let mut was_woken = false;
         loop {
             signal.mark_unchanged();
-            let (session, max) = (self.clone(), signed(max.clamp(1, FETCH_MAX)));
+            let session = self.clone();
+            let max = signed(max.clamp(1, FETCH_MAX));
             let attempt = in_task(async move {
                 let cursor = session.0.cursor.clone().lock_owned().await;
                 let mut fetched = session.attempt(cursor, max).await?;
@@ -215,8 +219,9 @@ impl Session for PgSession {
 
 impl Drop for Fetched {
     fn drop(&mut self) {
-        let (session, cursor, leases) =
-            (self.session.clone(), self.cursor.take(), std::mem::take(&mut self.leases));
+        let session = self.session.clone();
+        let cursor = self.cursor.take();
+        let leases = std::mem::take(&mut self.leases);
         if let Some(runtime) = tokio::runtime::Handle::try_current().ok().filter(|_| !leases.is_empty()) {
             runtime.spawn(async move {
                 join_all(leases.iter().map(|lease| session.settle(lease, Settlement::Release))).await;

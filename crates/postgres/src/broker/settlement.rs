@@ -91,7 +91,8 @@ async fn acknowledge(
     calls: &[Settle],
     channel: Option<&str>,
 ) -> Work<Vec<Settled>> {
-    let (mut results, mut left) = (vec![Settled::Lost; calls.len()], Vec::from_iter(0..calls.len()));
+    let mut results = vec![Settled::Lost; calls.len()];
+    let mut left = Vec::from_iter(0..calls.len());
     while !left.is_empty() {
         // The answer names messages, so two leases of one message need a statement each.
         let mut round = BTreeMap::new();
@@ -155,7 +156,8 @@ mod tests {
     proptest! {
         #[test]
         fn a_receipt_decodes_only_whole_and_in_its_schema(group: i32, seq: i64, lease: i64, length in 0..24_usize) {
-            let (receipt, bytes) = (Receipt { group, seq, lease }, Receipt { group, seq, lease }.encode("ab"));
+            let receipt = Receipt { group, seq, lease };
+            let bytes = Receipt { group, seq, lease }.encode("ab");
             prop_assert_eq!(Receipt::decode(&bytes, "ab").ok(), Some(receipt));
             prop_assert!(Receipt::decode(&bytes[..length], "ab").is_err() && Receipt::decode(&bytes, "a").is_err());
         }

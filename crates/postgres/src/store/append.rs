@@ -30,7 +30,8 @@ impl Append {
 
     /// Reads a row of [`statement`].
     pub(super) fn result(&self, row: &sqlx::postgres::PgRow) -> Work<Result<(), Error>> {
-        let (stream, expected) = (self.0.stream().clone(), self.0.expected_version());
+        let stream = self.0.stream().clone();
+        let expected = self.0.expected_version();
         let actual = row.try_get::<Option<i64>, _>(0)?;
         Ok(actual.map_or(Ok(()), |actual| {
             Err(Error::Conflict { stream, expected, actual: actual.unsigned_abs() })
@@ -106,7 +107,8 @@ async fn store(database: &Database, sql: &mut PgConnection, calls: &[Append]) ->
         SELECT (SELECT position FROM @.commits c WHERE (c.aggregate, c.id, c.expected_version) = (k.aggregate, k.id, k.expected)),
           (SELECT coalesce(max(position), 0) FROM @.commits)
         FROM unnest($1, $2, $3) AS k (aggregate, id, expected)";
-    let (mut positions, mut head) = (Vec::new(), 0);
+    let mut positions = Vec::new();
+    let mut head = 0;
     for ((call, stored), found) in
         calls.iter().zip(&stored).zip(keyed(database.query(find), calls).fetch_all(sql).await?)
     {

@@ -12,7 +12,8 @@ use crate::database::{Database, IDLE_TIMEOUT, Options, Query, Retry, signed};
 pub(super) async fn erase(store: PgStore, erasure: Erasure) -> Result<Option<u64>, Error> {
     // Otherwise the numbering, and so all appends, could wait for the rows that the transaction changes.
     store.number().await?;
-    let (database, request) = (&**store.postgres.database(), &erasure);
+    let database = &**store.postgres.database();
+    let request = &erasure;
     // It still waits for a commit that comes in between, so a process that vanishes must not keep its locks.
     let options = Options {
         idle_timeout: database.config.timeout.min(IDLE_TIMEOUT),
@@ -37,10 +38,8 @@ async fn replace_commits(
     sql: &mut PgConnection,
     erasure: &Erasure,
 ) -> Work<Option<Commit>> {
-    let (stream, page) = (
-        erasure.stream(),
-        "SELECT position, expected_version, body FROM @.commits WHERE aggregate = $1 AND id = $2",
-    );
+    let stream = erasure.stream();
+    let page = "SELECT position, expected_version, body FROM @.commits WHERE aggregate = $1 AND id = $2";
     let marker = loop {
         let last =
             of_stream(database.query(&format!("{page} ORDER BY expected_version DESC LIMIT 1")), stream);

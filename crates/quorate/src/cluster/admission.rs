@@ -23,7 +23,8 @@ impl Cluster {
         let markers =
             directory.markers().map_err(|error| Error::start(format!("the service `{name}`"), error))?;
         let is_listed = |names: &[String]| names.iter().any(|listed| listed == name);
-        let (is_added, is_removed) = (is_listed(&self.config.adding), is_listed(&self.config.removing));
+        let is_added = is_listed(&self.config.adding);
+        let is_removed = is_listed(&self.config.removing);
         let is_new = !is_stored && !markers.iter().any(|marker| marker.service == name);
         let guessable_secret = self.config.guessable_secret();
         let is_new_node = !is_stored && markers.is_empty() && directory.filled_groups().is_empty();

@@ -182,7 +182,8 @@ impl Config {
     /// The config of a Raft group, with all safe forms on.
     pub(super) fn raft(&self, node: NodeId, group: u64) -> quorate_raft::Config {
         let mut seed = Seed::new(&self.seed, self.size).with_autopilot(Autopilot::default());
-        (seed.zone, seed.may_bootstrap) = (self.zone.clone(), self.may_bootstrap && !self.await_restore);
+        seed.zone = self.zone.clone();
+        seed.may_bootstrap = self.may_bootstrap && !self.await_restore;
         let mut config = quorate_raft::Config::new(node).group(group).seed(seed);
         config.quarantine = true;
         scale_timeouts(&mut config, self.round_trip);

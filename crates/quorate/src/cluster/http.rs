@@ -60,7 +60,8 @@ impl Routes {
     }
 
     async fn accept(self: Arc<Self>, listener: TcpListener) -> Infallible {
-        let (mut tasks, mut open) = (JoinSet::new(), VecDeque::<AbortHandle>::new());
+        let mut tasks = JoinSet::new();
+        let mut open = VecDeque::<AbortHandle>::new();
         let mut upkeep = interval(UPKEEP_INTERVAL);
         loop {
             tokio::select! {
@@ -130,7 +131,8 @@ impl Routes {
     fn metrics(&self) -> String {
         let mut text = "# HELP quorate_cluster_healthy Whether this node may serve the service.\n# TYPE quorate_cluster_healthy gauge\n".to_owned();
         for service in self.registry.status().services {
-            let (name, is_healthy) = (service.name, u8::from(service.health.is_ok()));
+            let name = service.name;
+            let is_healthy = u8::from(service.health.is_ok());
             let group = self.registry.group(&name).map(|group| group.to_string()).unwrap_or_default();
             text +=
                 &format!("quorate_cluster_healthy{{service=\"{name}\",group=\"{group}\"}} {is_healthy}\n");

@@ -36,11 +36,13 @@ impl Cluster {
         name: &str,
         keyspaces: impl IntoIterator<Item = (KeyspaceId, Keyspace)>,
     ) -> Result<Store, Error> {
-        let (mut member, size) = (Member::new(self.node_id()), self.config.size);
+        let mut member = Member::new(self.node_id());
+        let size = self.config.size;
         if let Some(zone) = &self.config.zone {
             member.zone = Zone::new(NodeId::from_name(zone).get() as u32);
         }
-        let (mut config, replicas) = (Config::for_node(member), size.min(3) as u8);
+        let mut config = Config::for_node(member);
+        let replicas = size.min(3) as u8;
         config.view.replicas = replicas;
         config.keyspaces.extend(keyspaces);
 
@@ -50,7 +52,8 @@ impl Cluster {
         let opened = blocking(move || open(&path, size > 1)).await?;
         let (storage, has_data) =
             opened.map_err(|error| Error::start(format!("the service `{name}`"), error))?;
-        let (was_damaged, await_restore) = (damaged.exists(), self.config.await_restore);
+        let was_damaged = damaged.exists();
+        let await_restore = self.config.await_restore;
         let (slot, may_form) = self.admit(&shared, name, Kind::QUORUM, has_data).await?;
         let is_marked = shared
             .directory

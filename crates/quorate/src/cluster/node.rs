@@ -163,7 +163,8 @@ impl Cluster {
             )?;
         }
         let directory = open(&config).await?;
-        let (cluster, node) = (config.cluster_id()?, directory.node);
+        let cluster = config.cluster_id()?;
+        let node = directory.node;
         let transport = connect(cluster, node).await.map_err(|error| Error::start("the transport", error))?;
         let local = transport.local();
         if (local.cluster, local.node) != (cluster, node) {
@@ -263,7 +264,9 @@ impl Cluster {
 }
 
 async fn open(config: &Config) -> Result<Directory, Error> {
-    let (path, cluster, node) = (config.directory.clone(), config.cluster_id()?, config.node);
+    let path = config.directory.clone();
+    let cluster = config.cluster_id()?;
+    let node = config.node;
     let part = format!("the node in {}", path.display());
     blocking(move || Directory::open(path, cluster, node)).await?.map_err(|error| Error::start(part, error))
 }

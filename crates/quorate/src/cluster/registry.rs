@@ -158,7 +158,8 @@ pub(super) struct Slot<'a> {
 
 impl Registry {
     pub(super) fn claim<'a>(&'a self, name: &'a str, terms: Terms) -> Result<Slot<'a>, Error> {
-        let (hash, mut state) = (group_of(name)?, self.lock());
+        let hash = group_of(name)?;
+        let mut state = self.lock();
         let is_free = state.entries.keys().all(|other| group_of(other) != Ok(hash));
         InvalidConfig::require(is_free, "service", name, "a name that no other service of this node has")?;
         state.entries.insert(name.to_owned(), Entry { service: None, group: None, terms, is_marked: false });

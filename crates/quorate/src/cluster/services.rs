@@ -38,8 +38,8 @@ impl Cluster {
         use quorate_kv::{Member, Store};
 
         let (slot, shared, config) = self.admit_group(name, "kv").await?;
-        let (path, cache_bytes) =
-            (shared.directory.path.join(format!("{name}.redb")), self.config.cache_bytes);
+        let path = shared.directory.path.join(format!("{name}.redb"));
+        let cache_bytes = self.config.cache_bytes;
         let store = blocking(move || Store::open_healing(path, cache_bytes)).await?;
         let mut store = store.map_err(|error| slot.failed(error))?.with_monotonic_revisions();
         if let Some(bytes) = self.config.history_bytes {
@@ -48,7 +48,8 @@ impl Cluster {
         if let Some(age) = self.config.history_age {
             store = store.with_history_age(age);
         }
-        let (log, server) = (shared.directory.log.group(config.group), ServerConfig::default().with_admin());
+        let log = shared.directory.log.group(config.group);
+        let server = ServerConfig::default().with_admin();
         let member = Member::start_with(config, log, Arc::clone(&shared.transport), store, server).await;
         let member = member.map_err(|error| slot.failed(error))?;
         slot.with_group(member.node()).fill(member.clone(), (), |member| has_data(member.node())).await?;
@@ -147,11 +148,12 @@ impl Cluster {
         }
         config.call_timeout = config.call_timeout.max(config.raft.election_timeout_max.saturating_mul(5));
         config.down_after = config.down_after.max(config.call_timeout);
-        (config.replicas, config.remote_admin) = (self.config.size.min(3), true);
+        config.replicas = self.config.size.min(3);
+        config.remote_admin = true;
         config.await_restore = self.config.await_restore;
         change(&mut config);
-        let (shared, kind) =
-            (self.resources().await?, Kind { name: Kind::SHARDED, group: Some(config.first_group) });
+        let shared = self.resources().await?;
+        let kind = Kind { name: Kind::SHARDED, group: Some(config.first_group) };
         let stored = shared.directory.filled_groups().into_iter().filter(|group| kind.owns(*group)).count();
         let (slot, may_form) = self.admit(&shared, name, kind, stored > 0).await?;
         if let Some(seed) = &mut config.raft.seed {
@@ -211,11 +213,13 @@ impl Cluster {
     /// [`Error::Config`] for a name that is invalid or in use, or [`Error::Start`] if the disk fails. `Error::Config`
     /// also if a recovery or restore has left the only copy on this node, unless the name is in [`removing`](super::Config::removing).
     pub async fn delete_service(&self, name: &str) -> Result<(), Error> {
-        let (shared, service) = (self.resources().await?, name.to_owned());
+        let shared = self.resources().await?;
+        let service = name.to_owned();
         let kind = Kind { name: "delete_service", group: None };
         let _slot =
             self.registry.claim(name, Terms { kind, doubt: None, is_added: false, is_removed: false })?;
-        let (group, resources) = (group_of(name)?, Arc::clone(&shared));
+        let group = group_of(name)?;
+        let resources = Arc::clone(&shared);
         let is_only_copy = blocking(move || resources.directory.has_only_recovered_copy(group)).await?;
         InvalidConfig::require(
             !is_only_copy || self.config.removing.contains(&service),
@@ -232,9 +236,10 @@ impl Cluster {
         name: &'a str,
         kind: &'static str,
     ) -> Result<(Slot<'a>, Arc<Resources>, quorate_raft::Config), Error> {
-        let (group, shared) = (group_of(name)?, self.resources().await?);
-        let (kind, is_stored) =
-            (Kind { name: kind, group: Some(group) }, shared.directory.filled_groups().contains(&group));
+        let group = group_of(name)?;
+        let shared = self.resources().await?;
+        let kind = Kind { name: kind, group: Some(group) };
+        let is_stored = shared.directory.filled_groups().contains(&group);
         let (slot, may_form) = self.admit(&shared, name, kind, is_stored).await?;
         let mut config = self.config.raft(self.node_id(), group);
         config.seed.iter_mut().for_each(|seed| seed.may_bootstrap &= may_form);

@@ -108,7 +108,8 @@ impl AntiEntropy {
     fn renew_steps(&mut self, cx: &Ctx) {
         let work = &mut self.work;
         if work.since + PAUSE <= cx.now {
-            (work.steps, work.since) = (Steps::new(STEPS_MAX), cx.now);
+            work.steps = Steps::new(STEPS_MAX);
+            work.since = cx.now;
         }
     }
 
@@ -117,7 +118,8 @@ impl AntiEntropy {
         let Some(summary) = self.summaries.get(&set) else { return };
         let (initiator, bytes) = Initiator::start(summary);
         self.sessions += 1;
-        let (session, until) = (self.sessions, cx.now + patience(cx));
+        let session = self.sessions;
+        let until = cx.now + patience(cx);
         self.outgoing = Some(Outgoing { peer, set: set.clone(), session, initiator, until });
         send(cx, peer, session, set, Say::Question, bytes);
     }
@@ -175,7 +177,8 @@ impl AntiEntropy {
             *incoming = new();
         }
         if say == Say::Request {
-            (incoming.responder, incoming.is_over) = (Responder::new(), true);
+            incoming.responder = Responder::new();
+            incoming.is_over = true;
             let Ok(symbols) = Responder::requested(summary, &bytes) else {
                 return cx.refuse(from, "malformed anti-entropy record request");
             };
@@ -228,7 +231,8 @@ impl AntiEntropy {
         if found == Found::default() {
             return;
         }
-        let (ours, theirs) = (found.ours.len(), found.theirs.len());
+        let ours = found.ours.len();
+        let theirs = found.theirs.len();
         cx.event(Event::Compared { peer, ours, theirs });
         if self.is_sending_to(peer) {
             // The peer has found the same differences concurrently, and requests what it lacks.

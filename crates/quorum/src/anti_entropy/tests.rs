@@ -35,7 +35,8 @@ struct Pair {
 impl Pair {
     fn new() -> Self {
         let disks = vec![Disk::default(), Disk::default()];
-        let (mail, events) = (VecDeque::new(), Vec::new());
+        let mail = VecDeque::new();
+        let events = Vec::new();
         let mut pair =
             Self { now: Time::from_millis(1), nodes: Vec::new(), disks, mail, events, steps: (0, 0) };
         pair.start();
@@ -49,7 +50,8 @@ impl Pair {
             .map(|at| {
                 let mut config = Config::new(NodeId::new(at + 1), view.clone());
                 config = config.keyspace(LATEST, crate::Keyspace::LAST_WRITER);
-                (config.start, config.hand_off) = (Start::Found, HandOff::Never);
+                config.start = Start::Found;
+                config.hand_off = HandOff::Never;
                 let every = Duration::from_millis(500);
                 config.anti_entropy =
                     Some(crate::AntiEntropy { every, bytes_per_second: 1 << 30, ..Default::default() });

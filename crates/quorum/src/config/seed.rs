@@ -59,7 +59,8 @@ impl Seed {
 
     pub(crate) fn validate(&self) -> Result<(), Broken> {
         let Self { addresses, size, stale_max, interval, timeout, .. } = self;
-        let (hour, day) = (Duration::from_secs(3600), Duration::from_secs(24 * 3600));
+        let hour = Duration::from_secs(3600);
+        let day = Duration::from_secs(24 * 3600);
         let are_names =
             (1..=32).contains(&addresses.len()) && addresses.iter().all(|it| (1..=255).contains(&it.len()));
         let is_paced = (Duration::from_millis(1)..=hour).contains(interval);

@@ -51,7 +51,8 @@ impl Losses {
 
     pub(crate) fn decode(reader: &mut Reader) -> Result<Self, WireError> {
         let loss = |reader: &mut Reader| {
-            let (by, epoch) = (NodeId::new(reader.u64()?), reader.u64()?);
+            let by = NodeId::new(reader.u64()?);
+            let epoch = reader.u64()?;
             Ok(Loss { by, epoch, stores: read_roster(reader)?, forsaken: read_nodes(reader)? })
         };
         reader.list(loss).map(Self)
@@ -105,7 +106,8 @@ impl Ctx {
     /// The nodes that were forsaken here, if this node still waits to catch up.
     pub(crate) fn open_loss(&self) -> Vec<NodeId> {
         // The roster may already list the store that this node is about to supersede.
-        let (this, own) = (self.config.node, Some((self.standing.generation, self.store)));
+        let this = self.config.node;
+        let own = Some((self.standing.generation, self.store));
         let is_open =
             |loss: &&Loss| loss.by == this && loss.epoch == self.view.epoch && loss.stores.known(this) == own;
         let open = self.losses.0.iter().find(is_open).filter(|_| !self.standing.is_full);

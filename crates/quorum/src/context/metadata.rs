@@ -63,7 +63,8 @@ impl Standing {
             BOOTSTRAPPING => (false, true),
             _ => return Err(WireError::Field("standing")),
         };
-        let (filled, generation) = (reader.u64()?, reader.u32()?);
+        let filled = reader.u64()?;
+        let generation = reader.u32()?;
         let leftovers = match reader.u8()? {
             0 => Leftovers::Nothing,
             1 => Leftovers::Unowned,
@@ -104,7 +105,8 @@ impl Ctx {
             plan.encode(&mut value);
             self.outbox.write_state(STATE_PLAN, &value);
         }
-        let (current, pending) = (self.view.clone(), self.pending_view.clone());
+        let current = self.view.clone();
+        let pending = self.pending_view.clone();
         let views = Views { current, pending, layout: self.layout.used() };
         self.outbox.view_batch = self.outbox.write_state(STATE_VIEW, &views.encode());
         self.outbox.view_batch

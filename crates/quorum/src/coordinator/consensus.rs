@@ -163,7 +163,8 @@ impl Coordinator {
         if !is_met {
             return self.put(pending);
         }
-        let (ballot, highest) = (*ballot, std::mem::take(highest));
+        let ballot = *ballot;
+        let highest = std::mem::take(highest);
         self.keep_pace(cx, &pending);
         if pending.is_rebuild() {
             // Each promise that a proposer can rely on was also made by another acceptor, so this ballot is above it.
@@ -267,7 +268,9 @@ impl Coordinator {
         for member in pending.owners.all() {
             tally.carry(member.node, &pending.round.tally);
         }
-        let (key, ballot, epoch) = (pending.key.clone(), proposal.ballot, pending.epoch);
+        let key = pending.key.clone();
+        let ballot = proposal.ballot;
+        let epoch = pending.epoch;
         let purge = Purge { key, ballot, digest, tally, epoch };
         // Later than any timer of the operation itself, which has the same number.
         let due = cx.now + cx.config.operation_max + Duration::from_millis(1);

@@ -193,8 +193,10 @@ impl Pending {
             entry.asked = cx.now;
         }
         entry.state = State::Sent;
-        let (node, ask) = (entry.node, entry.ask.clone());
-        let (key, manner) = (self.key.clone(), self.manner);
+        let node = entry.node;
+        let ask = entry.ask.clone();
+        let key = self.key.clone();
+        let manner = self.manner;
         cx.send(node, Body::Request { call, key, manner, ask }, Urgency::Normal);
     }
 

@@ -55,7 +55,8 @@ impl Percentile {
         for _ in 0..period.saturating_sub(self.period).min(2) {
             std::mem::swap(&mut self.current, &mut self.previous);
             self.current.fill(0);
-            (self.period, self.samples) = (period, 0);
+            self.period = period;
+            self.samples = 0;
         }
         now.as_nanos()
     }
@@ -68,7 +69,8 @@ impl Percentile {
             seen += count;
             total >= SAMPLES_MIN && seen * 20 >= total * 19
         })? as u64;
-        let (shift, step) = (bucket / STEPS, bucket % STEPS + 1);
+        let shift = bucket / STEPS;
+        let step = bucket % STEPS + 1;
         Some(Duration::from_micros(shift.checked_sub(1).map_or(step, |shift| (STEPS + step) << shift)))
     }
 }

@@ -73,7 +73,8 @@ impl Coordinator {
                 return self.put(pending);
             }
         } else {
-            let (by, level) = (pending.number, pending.level);
+            let by = pending.number;
+            let level = pending.level;
             let repairing = Repairing { by, level, waiting: Vec::new() };
             self.repairing.insert((pending.key.clone(), newest), repairing);
         }
@@ -138,7 +139,8 @@ impl Coordinator {
         repairs.insert(pending.key.clone(), cx.now + cx.config.resend_after);
         let call = cx.new_call();
         for node in behind {
-            let (key, manner) = (pending.key.clone(), pending.manner);
+            let key = pending.key.clone();
+            let manner = pending.manner;
             let ask = Ask::Write { record: record.clone() };
             cx.send(*node, Body::Request { call, key, manner, ask }, Urgency::Normal);
         }

@@ -155,7 +155,8 @@ impl Coordinator {
         let (Action::Put { context, .. } | Action::PutSloppy { context, .. }) = &pending.action else {
             return self.put(pending);
         };
-        let (Reply { from, call, .. }, has_it) = (reply, Some(reply));
+        let Reply { from, call, .. } = reply;
+        let has_it = Some(reply);
         pending.maybe_written = true;
         if from == cx.config.node {
             let own = Some((cx.actor, set.context().get(cx.actor)));
@@ -252,7 +253,8 @@ impl Coordinator {
         }
         if !lacking.is_empty() && cx.config.hand_off != HandOff::Never {
             let sent_at = pending.round.entries.iter().map(|entry| entry.asked).min().unwrap_or(cx.now);
-            let (number, key) = (pending.number, pending.key.clone());
+            let number = pending.number;
+            let key = pending.key.clone();
             self.effects.push_back(Effect::HandOff(PartialWrite { number, key, record, lacking, sent_at }));
         }
         let done = match (&pending.action, pending.sloppy) {
@@ -305,7 +307,8 @@ pub(super) fn ask_fallbacks(
     is_down: fn(&Ctx, &Pending, NodeId) -> bool,
 ) {
     let (Phase::Write { record, .. }, Some(_)) = (&pending.phase, pending.sloppy) else { return };
-    let (record, mut nodes) = (record.clone(), cx.view.nodes());
+    let record = record.clone();
+    let mut nodes = cx.view.nodes();
     nodes.sort_by_key(|node| *node != cx.config.node);
     for owner in pending.owners.all().into_iter().map(|member| member.node) {
         // A fallback node that has refused, or was silent until this resend, is replaced.

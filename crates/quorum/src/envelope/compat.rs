@@ -91,7 +91,8 @@ fn read_extension(reader: &mut Reader) -> Result<Payload, WireError> {
     Ok(match reader.u8()? {
         HELLO => Payload::Hello(Box::new(read_hello(reader)?)),
         kind @ (PING | PONG) => {
-            let (boot, sequence) = (BootId::new(reader.u64()?), reader.u64()?);
+            let boot = BootId::new(reader.u64()?);
+            let sequence = reader.u64()?;
             let urgency = if reader.flag("lane")? { Urgency::Bulk } else { Urgency::Normal };
             let ping = Ping { boot, sequence, urgency, mark: reader.optional(Mark::decode)? };
             if kind == PING { Payload::Ping(ping) } else { Payload::Pong(ping) }

@@ -43,7 +43,8 @@ impl HintLog for HintsInStorage {
                 continue;
             };
             let name = u128::from_be_bytes(name);
-            let (owner, index) = (NodeId::new((name >> 64) as u64), name as u64);
+            let owner = NodeId::new((name >> 64) as u64);
+            let index = name as u64;
             // Indexes must be consecutive, so a corrupt hint leaves an empty one.
             let missing = self.indexes.get(&owner).map_or(index, |(_, end)| *end)..index;
             hints.extend(missing.map(|index| KeptHint { owner, index, bytes: Bytes::new() }));

@@ -118,7 +118,8 @@ impl Agreement {
         if ballot >= self.votes.promised {
             self.votes.promised = ballot;
             if let Some(value) = value {
-                (self.votes.accepted, self.votes.has_forgotten) = (Some((ballot, value)), false);
+                self.votes.accepted = Some((ballot, value));
+                self.votes.has_forgotten = false;
             }
         }
         let batch = self.write_votes(cx);
@@ -135,7 +136,8 @@ impl Agreement {
         };
         let has_accepted = votes.accepted.as_ref().is_some_and(|(accepted, _)| *accepted == ballot);
         if votes.promised > ballot && !has_accepted {
-            (self.round, self.highest) = (None, self.highest.max(votes.promised.round));
+            self.round = None;
+            self.highest = self.highest.max(votes.promised.round);
             self.preempted = (self.preempted + 1).min(DOUBLINGS_MAX);
             let pause = cx.config.resend_after;
             self.propose_at = cx.now + cx.rng.duration(pause..pause.saturating_mul(1 << self.preempted));
@@ -164,7 +166,9 @@ impl Agreement {
             }
             _ => {}
         }
-        (round.is_accepting, round.voters, round.sent) = (true, BTreeMap::new(), 0);
+        round.is_accepting = true;
+        round.voters = BTreeMap::new();
+        round.sent = 0;
         round.send(cx, peers);
         self.round = Some(round);
         true
@@ -179,7 +183,10 @@ impl Agreement {
         if old.epoch > 0 && self.votes.accepted.take_if(is_obsolete).is_some() {
             self.write_votes(cx);
         }
-        (self.round, self.preempted, self.propose_at, self.settle_at) = (None, 0, cx.now, None);
+        self.round = None;
+        self.preempted = 0;
+        self.propose_at = cx.now;
+        self.settle_at = None;
     }
 
     /// Notes whether this store replaces one that may have voted.
@@ -240,7 +247,8 @@ impl Round {
 
     /// A majority of members that remember their votes, or all members that are not forsaken.
     fn has_quorum(&self, cx: &Ctx, peers: &Peers) -> bool {
-        let (members, forsaken) = (&cx.view.members, self.forsaken(cx));
+        let members = &cx.view.members;
+        let forsaken = self.forsaken(cx);
         let has_majority = match members.as_slice() {
             // The first one breaks the tie, so that it can remove the other if that is dead.
             [first, _] => self.voters.get(&first.node) == Some(&true),

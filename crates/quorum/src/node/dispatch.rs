@@ -136,7 +136,8 @@ impl Node {
 
     /// Handles a message from the network, or holds it until the sender is verified.
     pub(super) fn receive(&mut self, from: NodeId, decoded: Result<Envelope, WireError>) {
-        let (cx, peers) = (&mut self.cx, &mut self.peers);
+        let cx = &mut self.cx;
+        let peers = &mut self.peers;
         peers.prune(cx);
         cx.heard_from(from);
         if peers.is_forsaken(from) && !peers.is_older(from) {
@@ -170,7 +171,8 @@ impl Node {
 
     /// Passes an accepted message to its component.
     fn deliver(&mut self, from: NodeId, Envelope { store, epoch, payload }: Envelope) {
-        let (cx, peers) = (&mut self.cx, &mut self.peers);
+        let cx = &mut self.cx;
+        let peers = &mut self.peers;
         match payload {
             Payload::Base(body) => self.dispatch(from, Message { store, epoch, body }),
             Payload::Hello(hello) => {
@@ -210,7 +212,9 @@ impl Node {
     }
 
     fn dispatch(&mut self, from: NodeId, message: Message) {
-        let (cx, store, epoch) = (&mut self.cx, message.store, message.epoch);
+        let cx = &mut self.cx;
+        let store = message.store;
+        let epoch = message.epoch;
         match message.body {
             Body::Request { call, key, manner, ask: Ask::Hint { owner, record } } => {
                 self.handoff.requested(cx, Request { from, epoch, call, key, manner }, owner, record);
@@ -234,7 +238,8 @@ impl Node {
                 self.exchange(from, epoch, Exchange::Pull(pull));
             }
             Body::Pulled { fill, keyspace, from: first, records, next } => {
-                let (digests, damaged) = (Vec::new(), Vec::new());
+                let digests = Vec::new();
+                let damaged = Vec::new();
                 let page = Page { fill, from: Key::new(keyspace, first), records, digests, damaged, next };
                 self.exchange(from, epoch, Exchange::Page(page));
             }

@@ -69,7 +69,8 @@ impl Node {
         if source.is_some() {
             states.restore(config.start, restored::Rename::of(&recovered.states));
         }
-        let (has_run_before, store) = (states.standing.is_some(), recovered.store);
+        let has_run_before = states.standing.is_some();
+        let store = recovered.store;
         let standing = states.standing.unwrap_or(Standing {
             is_full: false,
             is_founding: start == Start::Found,
@@ -112,7 +113,8 @@ impl Node {
         node.peers.encoding.has_switched = states.has_switched;
         node.peers.has_features = states.has_features;
         node.peers.origin = states.origin;
-        (node.transfer.lost, node.is_joining) = (states.lost, states.is_joining);
+        node.transfer.lost = states.lost;
+        node.is_joining = states.is_joining;
         if let Some(mut stored) = states.views {
             stored.layout.retain(|entry| !retired::contains(&recovered.states, entry.keyspace));
             let plan = states.plan.filter(|(epoch, _)| *epoch == stored.current.epoch).map(|(_, plan)| plan);
@@ -206,7 +208,8 @@ struct States {
 impl States {
     /// Drops what a restored backup cannot vouch for.
     fn restore(&mut self, start: Start, rename: Option<restored::Rename>) {
-        (self.marks, self.checkpoint) = (None, None);
+        self.marks = None;
+        self.checkpoint = None;
         // A restored cluster may be on other machines, and must not contact the original.
         (self.losses, self.addresses) = Default::default();
         if let Some((roster, rename)) = self.roster.as_mut().zip(rename) {

@@ -31,7 +31,9 @@ impl Addresses {
 
     pub(crate) fn decode(reader: &mut Reader) -> Result<Self, WireError> {
         let entry = |reader: &mut Reader| {
-            let (node, version, length) = (NodeId::new(reader.u64()?), reader.u32()?, reader.u8()?);
+            let node = NodeId::new(reader.u64()?);
+            let version = reader.u32()?;
+            let length = reader.u8()?;
             let address = String::from_utf8(reader.bytes(length.into())?.into());
             Ok((node, (version, address.map_err(|_| WireError::Field("address"))?)))
         };

@@ -57,7 +57,8 @@ impl Mark {
     }
 
     pub(crate) fn decode(reader: &mut Reader) -> Result<Self, WireError> {
-        let (store, generation) = (StoreId::new(reader.u128()?), reader.u32()?);
+        let store = StoreId::new(reader.u128()?);
+        let generation = reader.u32()?;
         Ok(Self { store, generation, boot: BootId::new(reader.u64()?), counter: reader.u64()? })
     }
 }

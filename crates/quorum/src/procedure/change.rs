@@ -50,7 +50,8 @@ impl Run {
         let behind = self.behind(nodes(&target.members), |report| report.is_caught_up);
         if is_met && !adds_lost {
             // A change without a plan needs its completion to be submitted.
-            (self.has_begun, self.has_acted) = (cx.plan.is_some(), true);
+            self.has_begun = cx.plan.is_some();
+            self.has_acted = true;
             let _ = membership.submit(cx, target);
             return Ok(match behind.is_empty() {
                 true => Step::Wait(Phase::Agreeing, membership.agreement.silent(cx)),
@@ -113,8 +114,8 @@ impl Run {
 
     /// Waits until the view is established, the added nodes serve, and the removed ones hold nothing.
     fn drain(&self, cx: &Ctx, change: &MemberChange) -> Step {
-        let (unconfirmed, behind) =
-            (self.unconfirmed(cx), self.behind(change.joining(), |report| report.is_caught_up));
+        let unconfirmed = self.unconfirmed(cx);
+        let behind = self.behind(change.joining(), |report| report.is_caught_up);
         let undrained =
             change.leaving().filter(|node| self.reports.get(node).is_none_or(|it| !it.is_drained));
         let (lost, mut undrained): (Vec<_>, Vec<_>) =

@@ -82,7 +82,8 @@ impl Record {
         let (head, rest) = bytes.split_first_chunk::<2>()?;
         let (hybrid, rest) = rest.split_first_chunk()?;
         let (store, _) = rest.split_first_chunk()?;
-        let (hybrid, store) = (u64::from_le_bytes(*hybrid), u128::from_le_bytes(*store));
+        let hybrid = u64::from_le_bytes(*hybrid);
+        let store = u128::from_le_bytes(*store);
         let stamp = Stamp { hybrid: HybridStamp::from_u64(hybrid), store: StoreId::new(store) };
         (head[1] == Manner::LastWriter.to_u8()).then_some(stamp)
     }
@@ -112,7 +113,8 @@ impl Record {
                 Self::LastWriter(Latest { stamp, dependencies, expires, value: read_value(&mut reader)? })
             }
             Manner::Register => {
-                let (tag, deleted) = (Ordinal::decode(&mut reader)?, reader.u32()?);
+                let tag = Ordinal::decode(&mut reader)?;
+                let deleted = reader.u32()?;
                 Self::Register(Tagged { tag, deleted, value: read_value(&mut reader)? })
             }
             Manner::Consensus => {
@@ -139,7 +141,8 @@ fn encode_sibling(sibling: &Sibling, out: &mut Vec<u8>) {
 fn decode_sibling(bytes: Bytes) -> Option<Sibling> {
     let mut reader = Reader::new(bytes);
     let dependencies = Dependencies::read_from(&mut reader).ok()?;
-    let (write, replaced) = (reader.u64().ok()?, read_writes(&mut reader).ok()?);
+    let write = reader.u64().ok()?;
+    let replaced = read_writes(&mut reader).ok()?;
     let deleted = reader.u32().ok()?;
     Some(Sibling { value: read_value(&mut reader).ok()?, dependencies, write, replaced, deleted })
 }

@@ -77,7 +77,8 @@ pub(crate) fn writes(siblings: &[&Sibling]) -> Vec<u64> {
             None => writes.push(write),
         }
     }
-    let (mut doubled, mut others) = (0, 0);
+    let mut doubled = 0;
+    let mut others = 0;
     writes.retain(|write| {
         let (count, limit) = match write & DOUBLED {
             0 => (&mut others, OTHERS_MAX),

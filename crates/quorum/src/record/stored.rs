@@ -63,7 +63,8 @@ mod tests {
             for (bytes, written) in [(stored, written), (record.clone(), 0)] {
                 let read = Stored::decode(here, bytes.clone());
                 prop_assert_eq!((read.record, read.written), (record.clone(), written));
-                let (mut flipped, bit) = (bytes.to_vec(), at.index(bytes.len() * 8));
+                let mut flipped = bytes.to_vec();
+                let bit = at.index(bytes.len() * 8);
                 flipped[bit / 8] ^= 1 << (bit % 8);
                 prop_assert!(Record::check(&Stored::decode(here, flipped.into()).record).is_err());
             }

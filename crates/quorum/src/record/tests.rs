@@ -116,7 +116,8 @@ proptest! {
     fn latest_values_merge_in_any_order(a in a_latest(), b in a_latest(), c in a_latest()) {
         prop_assert_eq!(merged(&a, &a), a.clone());
         prop_assert_eq!(merged(&merged(&a, &b), &c), merged(&a, &merged(&b, &c)));
-        let (one, other) = (merged(&a, &b), merged(&b, &a));
+        let one = merged(&a, &b);
+        let other = merged(&b, &a);
         prop_assert_eq!(one.values(), other.values());
         prop_assert_eq!(one.seen(), other.seen());
     }
@@ -168,7 +169,8 @@ fn a_timestamp_tie_is_broken_deterministically() {
             expires: None,
         })
     };
-    let (one, other) = (latest("one"), latest("other"));
+    let one = latest("one");
+    let other = latest("other");
     assert_eq!(merged(&one, &other), merged(&other, &one));
 }
 
@@ -181,11 +183,14 @@ fn a_duplicate_of_a_replaced_write_does_not_reappear() {
         replaced,
         ..Sibling::default()
     };
-    let (one, other) = (StoreId::new(1), StoreId::new(2));
-    let (mut first, mut second) = (DottedSet::new(), DottedSet::new());
+    let one = StoreId::new(1);
+    let other = StoreId::new(2);
+    let mut first = DottedSet::new();
+    let mut second = DottedSet::new();
     first.put(&VersionVector::new(), one, sibling("milk", 7, vec![])).expect("one actor");
     second.put(&VersionVector::new(), other, sibling("milk", 7, vec![])).expect("one actor");
-    let (mut read, second) = (Record::Causal(first), Record::Causal(second));
+    let mut read = Record::Causal(first);
+    let second = Record::Causal(second);
     let both = merged(&read, &second);
     assert_eq!(both.values(), [Bytes::from_static(b"milk")]);
     let writes = read.writes();

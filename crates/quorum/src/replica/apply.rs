@@ -73,7 +73,8 @@ impl Replica {
             _ => {}
         }
         held.read()?;
-        let (record, bytes) = (held.record.as_ref(), held.bytes.as_ref());
+        let record = held.record.as_ref();
+        let bytes = held.bytes.as_ref();
         let (from, call, ask) = match job {
             Job::Request { from, call, ask } => (*from, *call, ask),
             Job::Transferred { record: pulled, .. } => {
@@ -105,7 +106,8 @@ impl Replica {
                 let write =
                     if from == cx.config.node && !is_doubled { 0 } else { write_id(call, *is_doubled) };
                 let deleted = cx.deletion_time(value.as_ref());
-                let (value, dependencies) = (value.clone(), dependencies.clone());
+                let value = value.clone();
+                let dependencies = dependencies.clone();
                 let new = Sibling { value, dependencies, write, replaced: writes.clone(), deleted };
                 self.mint(cx, key, record, context, new)
             }
@@ -252,7 +254,8 @@ impl Replica {
                 return Err(Refusal::Behind);
             }
         }
-        let (actor, purged) = (cx.actor, self.counters.purged_dots);
+        let actor = cx.actor;
+        let purged = self.counters.purged_dots;
         if set.context().get(actor) < purged && set.iter().all(|(dot, _)| dot.actor() != actor) {
             // The key may have had a purged record. Continue after its dots.
             let removed = VersionVector::from_counts([(actor, purged)]).map_err(|_| Refusal::TooLarge)?;

@@ -55,7 +55,8 @@ impl Scans {
         }
         let request = List { id, from, limit: limit.clamp(1, KEYS_MAX) as u32 };
         let deadline = deadline.min(cx.now + cx.config.operation_max);
-        let (epoch, answers) = (cx.epoch, BTreeMap::new());
+        let epoch = cx.epoch;
+        let answers = BTreeMap::new();
         self.running
             .insert(id, Listing { request, level, epoch, answers, resend_at: cx.now, resends: 0, deadline });
         id

@@ -53,10 +53,13 @@ impl Checkpoint {
 
     pub(crate) fn decode(reader: &mut Reader) -> Result<Self, WireError> {
         let epoch = Epoch { view: reader.u64()?, roster: reader.u64()? };
-        let (keyspaces, mut sources) = (reader.u64()?, BTreeMap::new());
+        let keyspaces = reader.u64()?;
+        let mut sources = BTreeMap::new();
         while !reader.is_empty() {
-            let (node, keyspace) = (NodeId::new(reader.u64()?), reader.u32()? as usize);
-            let (is_at_end, length) = (reader.flag("source")?, reader.length()?);
+            let node = NodeId::new(reader.u64()?);
+            let keyspace = reader.u32()? as usize;
+            let is_at_end = reader.flag("source")?;
+            let length = reader.length()?;
             sources.insert(
                 node,
                 Cursor { keyspace, from: reader.bytes(length)?, is_at_end, ..Cursor::default() },

@@ -115,7 +115,8 @@ impl Exchange {
     }
 
     pub(crate) fn decode(reader: &mut Reader) -> Result<Self, WireError> {
-        let (kind, number) = (reader.u8()?, reader.u64()?);
+        let kind = reader.u8()?;
+        let number = reader.u64()?;
         Ok(match kind {
             PULL => Self::Pull(Pull {
                 fill: number,
@@ -186,7 +187,8 @@ mod tests {
             at: prop::sample::Index,
             byte: u8,
         ) {
-            let (bytes, number) = (Bytes::from(bytes), digest as u64);
+            let bytes = Bytes::from(bytes);
+            let number = digest as u64;
             let key = Key::new(KeyspaceId::new(7), bytes.clone());
             let pull = |scope| Exchange::Pull(Pull { fill: number, from: key.clone(), bytes_max: 9, scope });
             let page = Page {

@@ -73,7 +73,8 @@ impl Cursor {
 
     /// The lacking keys that one pull asks for, which the last of them ends.
     fn batch(&self) -> impl Iterator<Item = &Key> {
-        let (keyspace, mut bytes) = (self.lacking.first().map(|first| first.keyspace), 0);
+        let keyspace = self.lacking.first().map(|first| first.keyspace);
+        let mut bytes = 0;
         self.lacking.iter().take_while(move |key| {
             bytes += key.bytes.len() + 4;
             Some(key.keyspace) == keyspace && bytes <= BATCH_BYTES
@@ -83,8 +84,8 @@ impl Cursor {
     fn advance(&mut self, cx: &Ctx, next: Option<Bytes>) {
         if self.lacking.is_empty() {
             self.keyspace += usize::from(next.is_none());
-            (self.from, self.is_at_end) =
-                (next.unwrap_or_default(), self.keyspace >= cx.config.keyspaces.len());
+            self.from = next.unwrap_or_default();
+            self.is_at_end = self.keyspace >= cx.config.keyspaces.len();
         } else {
             let is_covered = |key: &&Key| next.as_ref().is_none_or(|next| key.bytes < next);
             let covered = self.batch().take_while(is_covered).count();
@@ -174,7 +175,8 @@ impl Transfer {
                 Urgency::Bulk,
             );
         }
-        (self.source, self.is_pulling) = (node, true);
+        self.source = node;
+        self.is_pulling = true;
         self.pull_at = cx.now + cx.config.resend_after.saturating_mul(PULL_TIMEOUT);
     }
 
@@ -193,9 +195,11 @@ impl Transfer {
             return cx
                 .refuse(source, "state transfer is blocked: the sender has a different `Config::strategy`");
         }
-        (self.is_pulling, cursor.silences) = (false, 0);
+        self.is_pulling = false;
+        cursor.silences = 0;
         if self.mode == Mode::Probe {
-            (cursor.is_at_end, self.pull_at) = (true, cx.now);
+            cursor.is_at_end = true;
+            self.pull_at = cx.now;
             return;
         }
         cursor.advance(cx, next);
@@ -244,7 +248,8 @@ fn answers<'a>(
     peers: &'a Peers,
     sources: &'a BTreeMap<NodeId, Cursor>,
 ) -> impl Fn(NodeId) -> bool + use<'a> {
-    let (forsaken, full) = (cx.forsaken_for(cx.config.node), cx.standing.is_full.then_some(cx.config.node));
+    let forsaken = cx.forsaken_for(cx.config.node);
+    let full = cx.standing.is_full.then_some(cx.config.node);
     move |node| {
         let is_done = sources.get(&node).is_some_and(Cursor::is_done);
         full == Some(node) || (is_done && !forsaken.contains(&node) && !peers.is_forsaken(node))

@@ -129,7 +129,8 @@ impl SetAside {
 
     /// Assumes that any members can share a key.
     fn is_overflow_at_risk(&self, cx: &Ctx, has_answered: impl Fn(NodeId) -> bool) -> bool {
-        let (corrupt, members) = (&self.overflow.0, &cx.view.members);
+        let corrupt = &self.overflow.0;
+        let members = &cx.view.members;
         let unknown =
             members.iter().filter(|it| corrupt.contains(&it.node) || !has_answered(it.node)).count();
         !corrupt.is_empty() && unknown > members.len().min(cx.view.replicas.into()) / 2

@@ -93,7 +93,9 @@ impl TransferSource {
             return;
         };
         let next = scanned.records.last().filter(|_| !scanned.ended).map(|(last, _)| after(last));
-        let (mut records, mut digests, mut damaged) = (Vec::new(), Vec::new(), Vec::new());
+        let mut records = Vec::new();
+        let mut digests = Vec::new();
+        let mut damaged = Vec::new();
         for (key, bytes) in scanned.records {
             let key = Key::new(from.keyspace, key);
             let owners = cx.owners(&key);
@@ -189,7 +191,8 @@ pub(crate) fn takes_incomplete(cx: &Ctx, peers: &Peers, peer: NodeId) -> bool {
 
 fn ask_for_keyspace(cx: &mut Ctx, peer: NodeId, operation: u64, keyspace: KeyspaceId) {
     let Some(manner) = cx.manner_of(keyspace) else { return };
-    let (call, key) = (cx.call(operation, keyspace.get()), Key::new(keyspace, Bytes::new()));
+    let call = cx.call(operation, keyspace.get());
+    let key = Key::new(keyspace, Bytes::new());
     cx.send(peer, Body::Request { call, key, manner, ask: Ask::Digest }, Urgency::Normal);
 }
 

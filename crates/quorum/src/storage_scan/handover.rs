@@ -48,7 +48,8 @@ impl Handover {
         let number = cx.outbox.next_number();
         self.number = number ^ cx.boot.get();
         self.records.insert(number, Leftover { key, stored, confirmed: Vec::new() });
-        (self.resend_at, self.resends) = (cx.now, 0);
+        self.resend_at = cx.now;
+        self.resends = 0;
     }
 
     /// Offers or sends the records that are still recent. Drops the others and returns their keys.
@@ -60,7 +61,8 @@ impl Handover {
         }
         let pause = cx.config.resend_after.saturating_mul(2 << self.resends.min(DOUBLINGS_MAX));
         (self.resend_at, self.resends) = (cx.now + pause.min(PAUSE_MAX), self.resends + 1);
-        let (mut expired, mut offers) = (Vec::new(), BTreeMap::<NodeId, Vec<_>>::new());
+        let mut expired = Vec::new();
+        let mut offers = BTreeMap::<NodeId, Vec<_>>::new();
         self.records.retain(|number, Leftover { key, stored, confirmed }| {
             let Some(manner) = cx.manner_of(key.keyspace).filter(|_| is_recent(cx, key, stored)) else {
                 expired.push(key.clone());
@@ -92,7 +94,8 @@ impl Handover {
         number: u64,
         lacking: Vec<Key>,
     ) -> Vec<Key> {
-        let (lacking, mut held) = (BTreeSet::from_iter(lacking), Vec::new());
+        let lacking = BTreeSet::from_iter(lacking);
+        let mut held = Vec::new();
         for (request, Leftover { key, stored, .. }) in self.records.iter().filter(|_| number == self.number) {
             match cx.manner_of(key.keyspace).filter(|_| lacking.contains(key)) {
                 Some(manner) => {

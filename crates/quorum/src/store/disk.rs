@@ -92,7 +92,8 @@ impl quorate_driver::Storage<StoreHost> for Disk {
                     continue;
                 }
                 Job::Hints { now, wall } => {
-                    (*shelf_now, *shelf_wall) = (now, wall);
+                    *shelf_now = now;
+                    *shelf_wall = wall;
                     let before = shelf.expired();
                     for Due { id, owner, key, record } in note(shelf.due(now, wall)).unwrap_or_default() {
                         done(Input::Replay { id, owner, key, record });

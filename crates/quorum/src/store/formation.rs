@@ -60,10 +60,12 @@ pub(super) async fn find_cluster(
     Member { node, host, zone }: Member,
     replicas: u8,
 ) -> Result<Found, StartError> {
-    let (board, (found, mut answers)) = (Board::default(), mpsc::channel(1));
+    let board = Board::default();
+    let (found, mut answers) = mpsc::channel(1);
     let address = own_address(&**transport).0.remove(&node).unwrap_or_default().1;
     board.lock().own = Introduction { size: seed.size as u8, host, zone, address, ..Introduction::default() };
-    let (listening, answering) = (board.clone(), board.clone());
+    let listening = board.clone();
+    let answering = board.clone();
     let on_message = move |from: NodeIdentity, message: Incoming| {
         match compat::decode(wire::decode(message.body)?)?.payload {
             Payload::Control(control) => match *control {
@@ -114,7 +116,9 @@ pub(super) async fn find_cluster(
 /// A node that the seed does not list keeps contacting them in each interval. If all listed processes start empty, nothing else
 /// tells them that the cluster exists.
 pub(super) async fn keep_in_touch(transport: Arc<dyn Transport>, protocol: ProtocolId, seed: Seed) {
-    let (transport, mut listed, mut pause) = (&*transport, Listed::default(), seed.interval);
+    let transport = &*transport;
+    let mut listed = Listed::default();
+    let mut pause = seed.interval;
     let contact = |node| {
         ask_for_view(transport, protocol, node);
         ready(Ok::<_, Infallible>(Introduction::default()))
@@ -133,7 +137,8 @@ pub(super) async fn keep_in_touch(transport: Arc<dyn Transport>, protocol: Proto
 impl Search<'_> {
     async fn form(&self, node: NodeId) -> Found {
         // The members of an existing cluster get the time to contact this node, even if the seed lacks them.
-        let (mut listed, listens_until) = (Listed::default(), Instant::now() + self.seed.interval * 5 / 2);
+        let mut listed = Listed::default();
+        let listens_until = Instant::now() + self.seed.interval * 5 / 2;
         loop {
             self.ask_running_stores();
             let meet = |address: String| async move {
@@ -190,7 +195,8 @@ impl Search<'_> {
         let located =
             |(node, it): (NodeId, &Introduction)| (node, Member { node, host: it.host, zone: it.zone });
         let members = BTreeMap::from_iter(findings.nodes().chain([(node, &*own)]).map(located));
-        let (view, mut bytes) = (View::new(self.replicas, members.into_values()), BytesMut::new());
+        let view = View::new(self.replicas, members.into_values());
+        let mut bytes = BytesMut::new();
         wire::put_view(&view, &mut bytes);
         own.view = xxh3_64(&bytes) | 1;
         let mut views = findings.nodes().map(|(peer, theirs)| (peer, theirs.view)).chain([(node, shown)]);

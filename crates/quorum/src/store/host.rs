@@ -280,7 +280,9 @@ impl Host for StoreHost {
             cx.submit(Job::Write(write));
         }
         cx.core_mut().may_stop = self.stop_checks.mailbox().may_stop();
-        let (now, status, ticked) = (cx.now(), cx.core().status(), std::mem::take(&mut self.ticked));
+        let now = cx.now();
+        let status = cx.core().status();
+        let ticked = std::mem::take(&mut self.ticked);
         let awaited = (status.epoch, status.is_full, status.filled, cx.core().is_ready());
         // A caller that sees a new view must also see the work that it has caused.
         if awaited != self.published || ticked {

@@ -59,7 +59,8 @@ impl Seeds {
             (Self::Running(seeds), None) => return discover(transport, protocol, seeds).await,
             #[cfg(feature = "procedures")]
             (Self::Name(seed), None) => {
-                let (member, replicas) = (config.own_member(), config.view.replicas);
+                let member = config.own_member();
+                let replicas = config.view.replicas;
                 return super::formation::find_cluster(transport, protocol, seed, member, replicas).await;
             }
         };

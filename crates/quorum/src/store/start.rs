@@ -294,9 +294,11 @@ impl Builder {
         let shared = SharedStorage::new(storage);
         #[cfg(feature = "backup")]
         let storage = shared.downgrade();
-        let (local, limits) = (*transport.local(), config.hints);
+        let local = *transport.local();
+        let limits = config.hints;
         let blocks = shared.blocks() || hints.as_ref().is_some_and(|log| log.blocks());
-        let (founds, has_keyspace) = (config.start == Start::Found, !config.keyspaces.contains_key(&HINTS));
+        let founds = config.start == Start::Found;
+        let has_keyspace = !config.keyspaces.contains_key(&HINTS);
         let adopting = transport.adopted_cluster();
         let read = move || {
             let recovered = shared.recover()?;
@@ -334,12 +336,14 @@ impl Builder {
         let (member, is_new) = (config.own_member(), stored.is_none());
         let Found { view, mut addresses, start } =
             self.seeds.find(&transport, protocol, &config, stored).await?;
-        (config.view, config.start) = (view, start);
+        config.view = view;
+        config.start = start;
         if config.message_bytes_max(config.view.replicas) > transport.body_max() {
             let reason =
                 "the largest record does not fit in a message; lower it or raise the transport's `body_max`";
             let error = ConfigError { field: "record_bytes_max", reason };
-            let (needed, room) = (config.message_bytes_max(config.view.replicas), transport.body_max());
+            let needed = config.message_bytes_max(config.view.replicas);
+            let room = transport.body_max();
             return Err(error
                 .logged(format_args!("a message needs {needed} bytes, `body_max` is {room}"))
                 .into());

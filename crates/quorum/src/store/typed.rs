@@ -227,9 +227,12 @@ impl<T: Serialize + DeserializeOwned> Typed<Consensus, T> {
         expected: Option<&T>,
         new: Option<&T>,
     ) -> Result<bool, StoreError> {
-        let (key, started, writer) = (key.into(), Instant::now(), self.handle.0.writer(self.schema).await?);
+        let key = key.into();
+        let started = Instant::now();
+        let writer = self.handle.0.writer(self.schema).await?;
         let encode = |value: Option<&T>| value.map(|value| writer.encode(value)).transpose();
-        let (mut stored, new) = (encode(expected)?, encode(new)?);
+        let mut stored = encode(expected)?;
+        let new = encode(new)?;
         // A round that does not apply changes nothing. The timeout bounds their number.
         loop {
             let handle = Consensus(self.handle.0.remaining(started));

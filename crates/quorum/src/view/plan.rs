@@ -43,7 +43,8 @@ impl PlannedView {
     }
 
     pub(crate) fn decode(reader: &mut Reader) -> Result<Self, WireError> {
-        let (view, plan) = (read_view(reader)?, reader.optional(Plan::decode)?);
+        let view = read_view(reader)?;
+        let plan = reader.optional(Plan::decode)?;
         let is_valid = view.validate().is_ok() && (plan.is_none() || view.next.is_some());
         is_valid.then_some(Self { view, plan }).ok_or(WireError::Field("view"))
     }

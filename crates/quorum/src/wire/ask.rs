@@ -67,7 +67,8 @@ impl Fields {
             4 => (Head::Write, Some(reader.length()?)),
             5 => {
                 let is_doubled = reader.flag("doubled")?;
-                let (vector, writes) = (read_vector(reader)?, read_writes(reader)?);
+                let vector = read_vector(reader)?;
+                let writes = read_writes(reader)?;
                 let head = Head::Mint(is_doubled, vector, writes, Dependencies::read_from(reader)?);
                 (head, reader.optional_length()?)
             }

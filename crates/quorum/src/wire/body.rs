@@ -91,7 +91,8 @@ pub(super) fn decode(kind: u8, reader: &mut Reader) -> Result<Body, WireError> {
         4 => Body::Roster(read_roster(reader)?),
         5 => Body::Register { generation: reader.u32()? },
         6 => {
-            let (fill, keyspace) = (reader.u64()?, KeyspaceId::new(reader.u32()?));
+            let fill = reader.u64()?;
+            let keyspace = KeyspaceId::new(reader.u32()?);
             let bytes_max = reader.u32()?;
             let length = reader.length()?;
             Body::Pull { fill, keyspace, from: reader.bytes(length)?, bytes_max }
@@ -116,12 +117,15 @@ pub(super) fn decode(kind: u8, reader: &mut Reader) -> Result<Body, WireError> {
 }
 
 fn decode_pulled(reader: &mut Reader) -> Result<Body, WireError> {
-    let (fill, keyspace) = (reader.u64()?, KeyspaceId::new(reader.u32()?));
-    let (from, next) = (reader.length()?, reader.optional_length()?);
+    let fill = reader.u64()?;
+    let keyspace = KeyspaceId::new(reader.u32()?);
+    let from = reader.length()?;
+    let next = reader.optional_length()?;
     let count = reader.count(8)?;
     let lengths: Vec<(usize, usize)> =
         (0..count).map(|_| Ok((reader.length()?, reader.length()?))).collect::<Result<_, WireError>>()?;
-    let (from, next) = (reader.bytes(from)?, reader.optional_bytes(next)?);
+    let from = reader.bytes(from)?;
+    let next = reader.optional_bytes(next)?;
     let records: Vec<(Bytes, Bytes)> = lengths
         .into_iter()
         .map(|(key, record)| Ok((reader.bytes(key)?, reader.bytes(record)?)))
@@ -164,7 +168,8 @@ fn put_members(members: &[Member], head: &mut BytesMut) {
 }
 
 pub(crate) fn read_view(reader: &mut Reader) -> Result<View, WireError> {
-    let (epoch, replicas) = (reader.u64()?, reader.u8()?);
+    let epoch = reader.u64()?;
+    let replicas = reader.u8()?;
     let count = reader.count(MEMBER_BYTES)?;
     let members = read_members(reader, count)?;
     let next = match reader.optional_length()? {

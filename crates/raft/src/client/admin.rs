@@ -201,7 +201,8 @@ impl Admin {
                     dropped_fields,
                     is_disputed,
                 }) => {
-                    let (term, applied) = (Some(term), Some(applied));
+                    let term = Some(term);
+                    let applied = Some(applied);
                     return Ok(MemberHealth {
                         member,
                         problem,
@@ -291,7 +292,8 @@ impl Admin {
             })?;
         let (download, term, index) =
             messages::decode(&started.bytes).map_err(|failure| self.error(failure))?;
-        let (mut bytes, mut checksum) = (0, 0);
+        let mut bytes = 0;
+        let mut checksum = 0;
         loop {
             let chunk = self
                 .send(started.server, &AdminRequest::BackupChunk { download }, self.0.config.timeout)

@@ -46,7 +46,8 @@ impl ClientConfig {
 
 impl Default for ClientConfig {
     fn default() -> Self {
-        let (timeout, attempt_timeout) = (Duration::from_secs(15), Duration::from_secs(1));
+        let timeout = Duration::from_secs(15);
+        let attempt_timeout = Duration::from_secs(1);
         Self { group: 0, timeout, attempt_timeout, calls_max: 256, subscriptions_max: 192 }
     }
 }

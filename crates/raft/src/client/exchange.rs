@@ -120,7 +120,8 @@ impl Exchange {
             CallError::NotSent(Reason::Full) => Code::Busy,
             CallError::Remote(status) if status.code() == StatusCode::Overloaded => Code::Busy,
             CallError::Remote(status) if status.code() == StatusCode::Unsupported => {
-                let (group, served) = (self.group, status.text());
+                let group = self.group;
+                let served = status.text();
                 let code =
                     if served.starts_with(NO_SUCH_GROUP) { Code::NoSuchGroup } else { Code::NotServed };
                 return code.because(format!(

@@ -223,7 +223,8 @@ impl Link {
         effect: Effect,
         attempts: &mut Attempts,
     ) -> Result<Answer, Failure> {
-        let (mut patience, mut pause) = (self.config.attempt_timeout, PAUSE_MIN);
+        let mut patience = self.config.attempt_timeout;
+        let mut pause = PAUSE_MIN;
         let mut request = Cow::Borrowed(request);
         loop {
             let start = Instant::now();
@@ -304,7 +305,8 @@ impl Link {
             },
         };
         self.has_connected.store(true, Relaxed);
-        let (start, answers) = (Instant::now(), self.answers.load(Relaxed));
+        let start = Instant::now();
+        let answers = self.answers.load(Relaxed);
         let mut silence =
             Silence { link: self, servers, choice, answers, start: (!is_poll).then_some(start) };
         let reply = self.call_node(servers.transport(), choice.node(), request, limit).await;

@@ -130,8 +130,10 @@ impl Link {
         if candidates.is_empty() || follower.sought.is_some_and(|at| at.elapsed() < SEARCH_INTERVAL) {
             return;
         }
-        (follower.turn, follower.sought) = (follower.turn.wrapping_add(1), Some(Instant::now()));
-        let (link, node) = (Arc::clone(self), candidates[(follower.turn % candidates.len() as u64) as usize]);
+        follower.turn = follower.turn.wrapping_add(1);
+        follower.sought = Some(Instant::now());
+        let link = Arc::clone(self);
+        let node = candidates[(follower.turn % candidates.len() as u64) as usize];
         tokio::spawn(async move {
             let Route::Remote(servers) = &link.route else { return };
             let _ = servers.reach(node).await;

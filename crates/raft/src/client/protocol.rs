@@ -289,8 +289,10 @@ impl Reply {
 
     pub(super) fn decode(bytes: Bytes) -> Result<Self, WireError> {
         let mut reader = versioned(bytes)?;
-        let (leader, token) = (reader.optional_u64("leader")?.map(NodeId::new), token(&mut reader)?);
-        let (code, rest) = (usize::from(reader.u8()?), reader.rest());
+        let leader = reader.optional_u64("leader")?.map(NodeId::new);
+        let token = token(&mut reader)?;
+        let code = usize::from(reader.u8()?);
+        let rest = reader.rest();
         let result = match code.checked_sub(1) {
             None => Ok(rest),
             // A later release may have more codes.
@@ -478,8 +480,10 @@ mod tests {
     proptest! {
         #[test]
         fn calls_decode_to_themselves(number: u64, bytes: Vec<u8>, text in "[a-z ]{0,9}", code in 0..16usize) {
-            let (token, bytes) = (ReadToken { instance: Instance::decode(3), index: number }, Bytes::from(bytes));
-            let (session, cursor) = (SessionId::from(u128::from(number)), Cursor { index: number, skip: 2 });
+            let token = ReadToken { instance: Instance::decode(3), index: number };
+            let bytes = Bytes::from(bytes);
+            let session = SessionId::from(u128::from(number));
+            let cursor = Cursor { index: number, skip: 2 };
             for request in [
                 Request::Route,
                 Request::Open,
@@ -500,7 +504,8 @@ mod tests {
             }
             let item = Item { at: Cursor { index: number, skip: u64::MAX }, key: None, event: bytes.clone() };
             let plain = Events { items: vec![item.clone()], next: cursor, ..Events::default() };
-            let (items, progress) = (vec![Item { key: Some(bytes.clone()), ..item }], Some((number, bytes)));
+            let items = vec![Item { key: Some(bytes.clone()), ..item }];
+            let progress = Some((number, bytes));
             let keyed = Events { items, next: cursor, has_more: true, progress };
             for (page, has_keys) in [(Page::Gap(number), true), (Page::Events(plain), false), (Page::Events(keyed), true)] {
                 let encoded = encode_page(page.clone(), cursor, has_keys);

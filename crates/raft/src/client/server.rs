@@ -210,7 +210,8 @@ impl Shared {
         let names = Arc::new(Mutex::new(names));
         let serve = |protocol| {
             let names = Arc::clone(&names);
-            let (notified, called) = (Arc::clone(&groups), Arc::clone(&groups));
+            let notified = Arc::clone(&groups);
+            let called = Arc::clone(&groups);
             Network::serve_clients_without_tasks(
                 Arc::clone(&transport),
                 protocol,
@@ -221,7 +222,8 @@ impl Shared {
                     Ok::<_, WireError>(())
                 },
                 move |from, call| {
-                    let (bytes, lane) = (call.body.len(), call.lane);
+                    let bytes = call.body.len();
+                    let lane = call.lane;
                     let group = call.channel;
                     let (served, caller, request) = decode(&called, from.node, call)?;
                     let served = served.ok_or_else(|| {
@@ -273,8 +275,8 @@ async fn answer(
     let oversized =
         if matches!(request, Request::Propose { .. }) { Code::ResponseLost } else { Code::TooLarge };
     let mut reply = served.responder.respond(caller, request).await;
-    let (len, max) =
-        (reply.result.as_ref().map_or(0, |bytes| bytes.len()), served.body_max - REPLY_HEAD_BYTES);
+    let len = reply.result.as_ref().map_or(0, |bytes| bytes.len());
+    let max = served.body_max - REPLY_HEAD_BYTES;
     match &mut reply.result {
         Ok(_) if len > max => {
             reply.result =

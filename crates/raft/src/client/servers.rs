@@ -282,7 +282,8 @@ impl Servers {
 
     /// Takes the listed servers in turn, and then the other members.
     fn next_listed(&self) -> NodeId {
-        let (mut servers, state) = (self.listed.clone(), self.lock());
+        let mut servers = self.listed.clone();
+        let state = self.lock();
         let others =
             state.members.iter().filter(|(id, _)| self.listed.iter().all(|(listed, _)| listed != *id));
         servers.extend(others.map(|(id, address)| (*id, address.clone())));

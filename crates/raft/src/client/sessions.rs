@@ -61,11 +61,13 @@ impl Sessions {
         mut attempts: Attempts,
     ) -> Result<Answer, ClientError> {
         let borrowed = slot.get_or_insert_with(|| Borrowed(Arc::clone(self), self.take()));
-        let (mut request, mut is_new) = (Request::Propose { once: None, version, command, is_urgent }, false);
+        let mut request = Request::Propose { once: None, version, command, is_urgent };
+        let mut is_new = false;
         loop {
             let Some(session) = &mut borrowed.1 else {
                 // Boxed, to keep the futures of other calls small.
-                (*borrowed, is_new) = (Box::pin(self.open(attempts.clone())).await?, true);
+                *borrowed = Box::pin(self.open(attempts.clone())).await?;
+                is_new = true;
                 continue;
             };
             session.sequence += 1;
@@ -100,7 +102,8 @@ impl Sessions {
     /// could use up the cluster's sessions.
     async fn open(self: &Arc<Self>, mut attempts: Attempts) -> Result<Borrowed, ClientError> {
         attempts.acquire(&self.openings).await?.forget();
-        let (sessions, renewed) = (Arc::clone(self), Instant::now());
+        let sessions = Arc::clone(self);
+        let renewed = Instant::now();
         let open = async move {
             let answer = sessions.link.send(&Request::Open, Effect::None, &mut attempts).await;
             sessions.openings.add_permits(1);

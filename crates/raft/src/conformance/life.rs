@@ -102,7 +102,8 @@ fn look(
     storage: &mut impl Storage,
     recovered: &Recovered,
 ) -> Result<(Vec<Entry>, Option<Snapshot>), StorageError> {
-    let (first, next) = (recovered.before_first.index + 1, recovered.last + 1);
+    let first = recovered.before_first.index + 1;
+    let next = recovered.last + 1;
     Ok((storage.entries(first, next, usize::MAX)?, storage.snapshot()?))
 }
 
@@ -121,7 +122,8 @@ fn steps(write: &Write) -> Vec<Write> {
         steps.push(Write { id, hard_state: write.hard_state.clone(), ..Write::default() });
     }
     if write.snapshot.is_some() {
-        let (snapshot, restart_after) = (write.snapshot.clone(), write.restart_after);
+        let snapshot = write.snapshot.clone();
+        let restart_after = write.restart_after;
         steps.push(Write { id, snapshot, restart_after, ..Write::default() });
     }
     if write.discard_before.is_some() {
@@ -140,7 +142,8 @@ fn steps(write: &Write) -> Vec<Write> {
 fn draw(model: &mut Memory, rng: &mut Rng, sequence: u64) -> Write {
     let seen = see(model);
     let covered = seen.recovered.snapshot.as_ref().map_or(0, |snapshot| snapshot.last.index);
-    let (first, mut last) = (seen.recovered.before_first.index + 1, seen.recovered.last);
+    let first = seen.recovered.before_first.index + 1;
+    let mut last = seen.recovered.last;
     let mut hard = seen.recovered.hard_state.clone();
     let mut write = write(sequence);
     if hard.term == 0 || rng.chance(200_000) {
@@ -170,7 +173,8 @@ fn draw(model: &mut Memory, rng: &mut Rng, sequence: u64) -> Write {
             write.snapshot = Some(snapshot(after, rng));
             if index > last || term_at(index) != after.term {
                 write.restart_after = Some(after);
-                (last, last_term) = (after.index, after.term);
+                last = after.index;
+                last_term = after.term;
             } else {
                 write.discard_before = Some(index + 1);
             }
@@ -178,7 +182,8 @@ fn draw(model: &mut Memory, rng: &mut Rng, sequence: u64) -> Write {
         2 | 3 if last > covered.max(first) => {
             let from = rng.range(covered.max(first) + 1..last + 1);
             write.truncate_from = Some(from);
-            (last, last_term) = (from - 1, term_at(from - 1));
+            last = from - 1;
+            last_term = term_at(from - 1);
         }
         _ => {}
     }

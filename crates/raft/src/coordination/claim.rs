@@ -50,7 +50,9 @@ pub(super) async fn acquire(
     let half = || {
         crate::types::config::random().map(u128::from).map_err(|error| LockError::Random(error.to_string()))
     };
-    let (name, value, id) = (name.to_owned(), value.to_owned(), (half()? << 64) | half()?);
+    let name = name.to_owned();
+    let value = value.to_owned();
+    let id = (half()? << 64) | half()?;
     let (interest, dropped) = Interest::new(access.member().cloned());
     let claim = Claim { access, name, id, value, ttl, wait, unanswered: Mutex::default() };
     let (answer, answered) = oneshot::channel();
@@ -112,9 +114,13 @@ impl Claim {
     /// Returns the token, and when the request that last extended the lease was sent.
     async fn acquire(&self) -> Result<Option<(u64, Instant)>, LockError> {
         let Self { name, value, .. } = self;
-        let (id, ttl, wait) = (self.id, self.ttl, self.wait == Wait::InQueue);
+        let id = self.id;
+        let ttl = self.ttl;
+        let wait = self.wait == Wait::InQueue;
         let request = Request::Acquire { name: name.clone(), id, value: value.clone(), ttl, wait };
-        let (started, mut patience, mut late_grants) = (Instant::now(), self.interval(), 0);
+        let started = Instant::now();
+        let mut patience = self.interval();
+        let mut late_grants = 0;
         loop {
             let sent = Instant::now();
             let reply = self.send(request.clone(), patience).await;
@@ -151,7 +157,8 @@ impl Claim {
         let mut progress = coordinator.0.progress.clone();
         loop {
             progress.mark_unchanged();
-            let (name, id) = (self.name.clone(), self.id);
+            let name = self.name.clone();
+            let id = self.id;
             let is_held = coordinator.node().local(move |table| table.is_held_by(&name, id)).await;
             if is_held == Ok(true) || simulation::in_order(progress.changed()).await.is_err() {
                 return;
@@ -259,7 +266,8 @@ pub(super) async fn race<A, B>(
     first: impl Future<Output = A>,
     second: impl Future<Output = B>,
 ) -> Result<A, B> {
-    let (mut first, mut second) = (pin!(first), pin!(second));
+    let mut first = pin!(first);
+    let mut second = pin!(second);
     poll_fn(|cx| match first.as_mut().poll(cx) {
         Poll::Ready(output) => Poll::Ready(Ok(output)),
         Poll::Pending => second.as_mut().poll(cx).map(Err),

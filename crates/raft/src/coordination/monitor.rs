@@ -55,7 +55,8 @@ async fn follow_table(node: &Node<LockTable>, published: &watch::Sender<Progress
             }
         };
         published.send_if_modified(|it| replace(&mut it.handovers, count) != count);
-        let (term, changed) = (node.status().term, node.wait(|status| progress(status) != seen));
+        let term = node.status().term;
+        let changed = node.wait(|status| progress(status) != seen);
         let changed = match until_expiry.filter(|_| is_leader) {
             // A new leader ticks at once, because it may not last until the next tick.
             Some(_) if term != ticked_term => timeout(Duration::ZERO, changed).await,

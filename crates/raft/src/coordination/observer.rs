@@ -57,7 +57,8 @@ impl Observer {
     }
 
     async fn changed(&mut self, coordinator: &Coordinator) -> Result<Option<Holder>, LockError> {
-        let (node, mut progress) = (coordinator.node(), coordinator.0.progress.clone());
+        let node = coordinator.node();
+        let mut progress = coordinator.0.progress.clone();
         loop {
             let problem = progress.borrow_and_update().problem.clone();
             if let Some(problem) = problem.filter(|_| node.status().leader.is_none()) {

@@ -238,12 +238,15 @@ mod tests {
         fn a_lock_follows_a_plain_queue_across_snapshots(
             steps in proptest::collection::vec((0u8..6, 0u128..4, 0u64..3), 0..60),
         ) {
-            let (mut table, mut queue, mut now) = (LockTable::default(), Vec::<(u128, u64)>::new(), 0);
+            let mut table = LockTable::default();
+            let mut queue = Vec::<(u128, u64)>::new();
+            let mut now = 0;
             let mut last = (None, 0);
             for (kind, id, pause) in steps {
                 now += pause;
                 queue.retain(|(_, expires)| *expires > now);
-                let (name, place) = ("a".to_owned(), queue.iter().position(|claim| claim.0 == id));
+                let name = "a".to_owned();
+                let place = queue.iter().position(|claim| claim.0 == id);
                 match (kind, place) {
                     (0..=2, Some(place)) => queue[place].1 = now + 5,
                     (0, None) => queue.push((id, now + 5)),
@@ -262,7 +265,8 @@ mod tests {
                     _ => Request::Tick,
                 };
                 let reply = apply(&mut table, request, now);
-                let (first, token) = (queue.first().map(|claim| claim.0), table.holder("a").map(|holder| holder.token));
+                let first = queue.first().map(|claim| claim.0);
+                let token = table.holder("a").map(|holder| holder.token);
                 prop_assert_eq!((table.claims, token.is_some()), (queue.len(), first.is_some()));
                 prop_assert!(first.is_none_or(|id| table.is_held_by("a", id)));
                 prop_assert_eq!(matches!(reply, Reply::Held { .. }), kind < 3 && first == Some(id));
@@ -289,7 +293,8 @@ mod tests {
         let text = |byte| [1, 0, 0, 0, 0, 0, 0, 0, byte].to_vec();
         let number = |number: u64| number.to_le_bytes().to_vec();
         let seconds = |seconds| [number(seconds), vec![0; 4]].concat();
-        let (first_variant, token) = (vec![0; 4], number(1_000_001));
+        let first_variant = vec![0; 4];
+        let token = number(1_000_001);
         let claim = [7u128.to_le_bytes().to_vec(), text(b'v'), seconds(5)].concat();
         let request = [first_variant.clone(), text(b'a'), claim.clone(), vec![1]];
         assert_eq!(Typed(acquire("a", 7, true)).encode().unwrap(), request.concat());
@@ -301,7 +306,8 @@ mod tests {
     #[test]
     fn the_stored_names_are_frozen() {
         let mut table = LockTable::default();
-        let (name, id) = ("a".to_owned(), 7);
+        let name = "a".to_owned();
+        let id = 7;
         let requests = [
             acquire("a", id, true),
             Request::Renew { name: name.clone(), id },

@@ -149,7 +149,8 @@ impl Admin {
             membership.transfer.begin_now(state, successor);
             sent = Some(Control::Transfer(successor));
         }
-        let (token, first_query) = (state.unique(), self.sequence + 1);
+        let token = state.unique();
+        let first_query = self.sequence + 1;
         self.calls.push(Call { id, request, token, began: state.now, first_query, sent, greeted: None });
         self.poll_at(state.now);
     }

@@ -15,7 +15,8 @@ use crate::types::message::{Message, Payload};
 
 /// Returns false if a Raft message must be dropped.
 pub(super) fn admit(state: &mut State, from: NodeId, header: Option<Header>, message: &Message) -> bool {
-    let (is_format_1, header) = (header.is_none(), header.unwrap_or_default());
+    let is_format_1 = header.is_none();
+    let header = header.unwrap_or_default();
     if !shares_origin(state, from, message.store, &header) {
         foreign_message(state, from, &header, is_from_leader(&message.payload));
         return false;
@@ -41,7 +42,8 @@ pub(super) fn is_from_leader(payload: &Payload) -> bool {
 
 /// Whether the sender's log has the same origin as this node's. An empty log fits any.
 pub(super) fn shares_origin(state: &State, from: NodeId, store: StoreId, header: &Header) -> bool {
-    let (ours, theirs) = (state.identity().instance, header.instance);
+    let ours = state.identity().instance;
+    let theirs = header.instance;
     // A node that has set its log aside still belongs to its cluster.
     if state.is_quarantined() && state.log.last() == 0 {
         return ours.zip(theirs).is_none_or(|(ours, theirs)| ours == theirs);

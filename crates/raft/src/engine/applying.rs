@@ -52,7 +52,8 @@ impl Applying {
 
     /// A snapshot at `index` replaces the state.
     pub(super) fn restore(&mut self, index: Index) {
-        (self.dispatched, self.restoring) = (index, Some(index));
+        self.dispatched = index;
+        self.restoring = Some(index);
         self.batches.clear();
     }
 
@@ -63,7 +64,9 @@ impl Applying {
 
     /// The state machine's database already holds the entries up to `index`.
     pub(super) fn resume(&mut self, index: Index) {
-        (self.dispatched, self.applied, self.restoring) = (index, index, None);
+        self.dispatched = index;
+        self.applied = index;
+        self.restoring = None;
     }
 
     /// The next entries to apply, up to `limit`. Two batches may be in flight, so that the state machine never idles.
@@ -75,12 +78,15 @@ impl Applying {
         if self.restoring.is_some() || self.loading || self.batches.len() >= 2 || self.dispatched >= end {
             return None;
         }
-        let (from, to, max_bytes) = (self.dispatched + 1, end + 1, state.config.apply_bytes_max);
+        let from = self.dispatched + 1;
+        let to = end + 1;
+        let max_bytes = state.config.apply_bytes_max;
         if let Some(entries) = log.slice(from, to, max_bytes) {
             return self.dispatch(entries);
         }
         self.loading = true;
-        let (purpose, truncation) = (LoadPurpose::Apply, state.outbox.truncation());
+        let purpose = LoadPurpose::Apply;
+        let truncation = state.outbox.truncation();
         state.outbox.push(Output::Load(LoadRequest { purpose, from, to, max_bytes, truncation }));
         None
     }

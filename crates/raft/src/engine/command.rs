@@ -121,7 +121,8 @@ impl From<Proposal> for EncodedCommand {
 impl Conditions {
     /// What to append in place of `bytes`.
     pub(super) fn choose(&self, bytes: &Bytes, revision: Option<Revision>) -> Result<Bytes, ProposeError> {
-        let (required, current) = (self.application, revision.map_or(0, |revision| revision.application));
+        let required = self.application;
+        let current = revision.map_or(0, |revision| revision.application);
         match &self.fallback {
             _ if required > current => Err(ProposeError::VersionRequired { required, current }),
             Some(fallback) if revision.is_none() => fallback.clone(),

@@ -11,7 +11,8 @@ use crate::types::message::Payload;
 impl Engine {
     /// A key for [`is_deferred`]: flags, and above them the commit index. The node must be available and awake.
     pub(crate) fn deferral_key(&self) -> u64 {
-        let (state, commit) = (&self.state, self.state.log.commit());
+        let state = &self.state;
+        let commit = self.state.log.commit();
         let applied = self.applying.is_restored() && self.applying.dispatched() == commit;
         // Until the last entry is committed, a message is sure to follow and to bring the status up to date.
         let mut persisted =

@@ -42,10 +42,12 @@ impl Engine {
     }
 
     fn control_received(&mut self, sender: &Sender, control: Control) {
-        let (state, from) = (&mut self.state, sender.node);
+        let state = &mut self.state;
+        let from = sender.node;
         let is_current = match control {
             Control::Hello(hello) => {
-                let (format, is_reply) = (hello.format, hello.is_reply);
+                let format = hello.format;
+                let is_reply = hello.is_reply;
                 if self.handshake.hello_received(state, &mut self.admin, sender, hello) {
                     self.verification.peer_restarted(from);
                     let has_calls = self.proposals.deadline().or(self.reads.deadline()).is_some();

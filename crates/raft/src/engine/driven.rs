@@ -11,7 +11,8 @@ impl Engine {
     /// Turns on what gives a driver more outputs than it gets by default. An idle follower asks a new leader how far
     /// behind it is, for `Status::availability`, entries leave the cache early, and a migration is tried first.
     pub(crate) fn run_in_node(&mut self, applier: &mut AnyApplier, heals: bool) {
-        let (program, state) = (applier.program(), &mut self.state);
+        let program = applier.program();
+        let state = &mut self.state;
         if program.is_some() && state.log.last() == 0 && Identity::read(state.hard()).is_some() {
             state.set_identity(Identity { program: Identity::ANY_PROGRAM, ..state.identity() });
         }
@@ -20,8 +21,10 @@ impl Engine {
         applier.state.drops.has_joined_empty = recorded == Identity::ANY_PROGRAM;
         let attachment = &mut self.state.attachment;
         attachment.unrecorded_program = program.filter(|program| *program != recorded);
-        (attachment.heals, attachment.tries_migrations) = (heals, true);
-        (self.readiness.is_monitored, attachment.releases_entries) = (true, true);
+        attachment.heals = heals;
+        attachment.tries_migrations = true;
+        self.readiness.is_monitored = true;
+        attachment.releases_entries = true;
         trial::repeat(&mut self.state);
     }
 

@@ -95,7 +95,8 @@ impl Election {
     }
 
     pub(super) fn term_changed(&mut self) {
-        (self.own_vote, self.leader_heard) = (None, None);
+        self.own_vote = None;
+        self.leader_heard = None;
     }
 
     /// Grants the lease that a heartbeat asks for. Returns its duration in milliseconds, or zero.
@@ -150,7 +151,8 @@ impl Election {
         state.vote_for(state.node());
         self.votes.clear();
         state.set_role(Role::Candidate);
-        let (last, flags) = (state.log.last_id(), Flags { transfer, ..Flags::default() });
+        let last = state.log.last_id();
+        let flags = Flags { transfer, ..Flags::default() };
         for peer in self.recipients(state) {
             // The request implies the candidate's own vote, which must survive a crash.
             state.outbox.push_after_hard_state(state.message(peer, Payload::Vote { last }, flags));
@@ -297,7 +299,8 @@ fn random_deadline(state: &mut State) -> Time {
 
 /// A voter whose removal is not committed may hold the only log that can win (Ongaro's thesis, 4.2.2).
 fn may_campaign(state: &State) -> bool {
-    let (log, latest) = (&state.log, state.configuration());
+    let log = &state.log;
+    let latest = state.configuration();
     state.has_vote_in(latest)
         || (latest.version > log.commit() && state.has_vote_in(log.configuration_at(latest.version - 1)))
         || bootstrap::is_allowed(state)

@@ -52,7 +52,8 @@ impl Engine {
             };
             self.apply(batch);
         }
-        let (state, applying) = (&mut self.state, &self.applying);
+        let state = &mut self.state;
+        let applying = &self.applying;
         if self.verification.target().is_some() {
             self.verification.request_digest_if_due(state, applying);
         }
@@ -96,7 +97,8 @@ impl Engine {
 
     /// Appends or forwards the waiting proposals, if there is a leader.
     fn flush_proposals(&mut self) {
-        let (state, download) = (&mut self.state, self.snapshots.download_progress());
+        let state = &mut self.state;
+        let download = self.snapshots.download_progress();
         if let Some(error) = self.readiness.proposal_refusal(state, download) {
             self.proposals.refuse_waiting(state, &error);
         }

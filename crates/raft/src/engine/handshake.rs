@@ -58,7 +58,8 @@ impl Handshake {
         if self.deadline(state).is_none_or(|deadline| deadline > state.now) {
             return;
         }
-        let (config, current) = (&state.config, state.configuration());
+        let config = &state.config;
+        let current = state.configuration();
         let forming = state.log.last() == 0 && !state.identity().joining;
         self.deadline =
             state.now + if forming { config.heartbeat_interval } else { config.election_timeout_min };
@@ -97,7 +98,8 @@ impl Handshake {
         if !is_enabled(state) {
             return false;
         }
-        let (from, header) = (sender.node, &sender.header);
+        let from = sender.node;
+        let header = &sender.header;
         let related = admission::shares_origin(state, from, sender.store, header);
         // A stranger must not redirect the traffic of a member.
         if state.contacts.address(from).is_empty() && (related || !state.is_member(from)) {
@@ -135,7 +137,9 @@ impl Handshake {
 
     /// Decides which of two clusters stops. A recovery wins, unless it turns out to be a mistake in time.
     fn foreign_hello(&mut self, state: &mut State, admin: &mut Admin, sender: &Sender, hello: &Hello) {
-        let (peer, header, current) = (sender.node, &sender.header, state.configuration());
+        let peer = sender.node;
+        let header = &sender.header;
+        let current = state.configuration();
         let is_predecessor = header.instance.is_none_or(|theirs| current.predecessors.contains(&theirs));
         if state.is_newly_recovered() && (hello.has_leader || !is_predecessor) {
             return state.fence(Misconfiguration::RecoveryConflict { peer });
@@ -248,7 +252,9 @@ fn send(state: &mut State, to: NodeId, hello: Hello) {
 }
 
 fn own_hello(state: &State, to: NodeId, is_adding: bool, format_2_1: bool) -> Hello {
-    let (node, configuration, format) = (state.node(), state.configuration(), versions::ready_format(state));
+    let node = state.node();
+    let configuration = state.configuration();
+    let format = versions::ready_format(state);
     let profile = Profile { application: versions::declared(state), wall: state.clocks.for_hello(state.now) };
     // A peer could not take back an address from an entry that is later overwritten.
     let previous =

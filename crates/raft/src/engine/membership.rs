@@ -148,7 +148,8 @@ impl Membership {
 
     /// At each quorum check: drops removed peers, reports unavailable voters, and raises the mark for catching up.
     pub(super) fn review_peers(&mut self, state: &mut State) {
-        let (members, commit) = (state.peers(), state.log.commit());
+        let members = state.peers();
+        let commit = state.log.commit();
         let is_committed = state.configuration().version <= commit;
         if let Some(leadership) = state.leadership_mut() {
             leadership.drop_removed_peers(|node| is_committed && !members.contains(&node));
@@ -246,8 +247,8 @@ pub(super) fn report(state: &State) -> Report {
     if let Some(leadership) = state.leadership() {
         for (node, peer) in leadership.peers().iter().filter(|(_, peer)| peer.counts) {
             let lag = peer.is_reachable(state).then(|| state.log.commit().saturating_sub(peer.matched));
-            let (caught_up, application) =
-                (leadership.is_caught_up(state, peer) && !peer.is_absent(state), version(*node));
+            let caught_up = leadership.is_caught_up(state, peer) && !peer.is_absent(state);
+            let application = version(*node);
             replicas.extend(peer.store.map(|store| (*node, Replica { store, lag, caught_up, application })));
         }
     }

@@ -113,7 +113,8 @@ impl Proposals {
     /// Holds proposals back for a leadership transfer.
     pub(super) fn drain(&mut self, state: &State) {
         let until = state.now + state.config.election_timeout_max;
-        (self.paused, self.draining) = (Some(until), true);
+        self.paused = Some(until);
+        self.draining = true;
     }
 
     fn requeue(&mut self, waiting: Waiting) {
@@ -270,8 +271,8 @@ impl Proposals {
                 self.fail(state, ticket.id, unfit.into());
                 continue;
             }
-            let (index, cost) =
-                (state.log.last() + 1 + entries.len() as u64, command.len() + ENTRY_OVERHEAD_BYTES);
+            let index = state.log.last() + 1 + entries.len() as u64;
+            let cost = command.len() + ENTRY_OVERHEAD_BYTES;
             if !replication.reserve(state, index, cost) {
                 self.fail(state, ticket.id, ProposeError::Overloaded("uncommitted_bytes_max"));
                 continue;
@@ -421,7 +422,8 @@ impl Proposals {
 
     /// Fails the forwards in flight, because the old leader will not answer them.
     pub(super) fn term_changed(&mut self, state: &mut State) {
-        (self.paused, self.draining) = (None, false);
+        self.paused = None;
+        self.draining = false;
         let lost = std::mem::take(&mut self.forwarded);
         for forwarded in lost.into_values() {
             self.fail_all(state, forwarded.tickets.into_iter().flatten(), ProposeError::LeaderLost);
@@ -438,7 +440,8 @@ impl Proposals {
                 self.appended.pop_front();
                 if EntryId::new(term, index) == entry.id {
                     self.count -= 1;
-                    (self.succeeded, self.has_timed_out) = (state.now, false);
+                    self.succeeded = state.now;
+                    self.has_timed_out = false;
                     entry.proposal = Some(ticket.id);
                 } else {
                     self.fail(state, ticket.id, ProposeError::LeaderChanged);
@@ -460,7 +463,8 @@ impl Proposals {
         if self.sweep.is_none_or(|sweep| sweep > now) {
             return;
         }
-        let (late, pending) = (|ticket: &Ticket| ticket.deadline <= now, self.count);
+        let late = |ticket: &Ticket| ticket.deadline <= now;
+        let pending = self.count;
         while self.waiting.front().is_some_and(|waiting| late(&waiting.ticket)) {
             if let Some(waiting) = self.next_waiting() {
                 let error = match state.leader() {

@@ -110,7 +110,8 @@ impl Readiness {
         let Some(leader) = state.leader().filter(|leader| state.managed && *leader != state.node()) else {
             return;
         };
-        let (now, commit) = (state.now, state.log.commit());
+        let now = state.now;
+        let commit = state.log.commit();
         if let Some(gap) = self.gap.take_if(|gap| gap.to <= commit) {
             self.keeps_up = now.since(gap.since) < state.config.proposal_timeout / 2;
         }
@@ -132,7 +133,8 @@ impl Readiness {
 
     /// Reads this node's lag and membership from a leader's report.
     pub(super) fn report_received(&mut self, state: &State, from: NodeId, header: &Header, report: &Report) {
-        let (node, committed) = (state.node(), &report.configuration);
+        let node = state.node();
+        let committed = &report.configuration;
         let lag = report.replicas.get(&node).and_then(|replica| replica.lag);
         if let Some(lag) = lag.filter(|_| state.leader() == Some(from)) {
             self.leader_has_committed(header.acknowledged.index.saturating_add(lag));

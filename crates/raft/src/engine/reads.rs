@@ -130,7 +130,8 @@ impl Reads {
 
     fn ask_for_index(&mut self, state: &mut State, leader: NodeId) {
         self.asked_at = Some(state.now);
-        let (boot, sequence) = (state.boot, self.sequence);
+        let boot = state.boot;
+        let sequence = self.sequence;
         let accept_lease = self.asked.iter().all(|ticket| ticket.level == ReadLevel::Lease);
         if accept_lease && !state.log.committed_configuration().is_format_1() {
             state.send_control(leader, Control::LeaseRead { boot, sequence });
@@ -220,7 +221,8 @@ impl Reads {
         if self.confirmed.is_empty() || !applying.is_restored() {
             return;
         }
-        let (own, mut held) = (applying.read_token(state), Vec::new());
+        let own = applying.read_token(state);
+        let mut held = Vec::new();
         while let Some(ready) = self.confirmed.first_entry().filter(|first| *first.key() <= own.index) {
             for ticket @ Ticket { id, level, .. } in ready.remove() {
                 if verification.holds_read(state, level) {
@@ -255,10 +257,12 @@ impl Reads {
                 self.ask_for_index(state, leader);
             }
         }
-        let (own, mut failed) = (applying.read_token(state), Vec::new());
+        let own = applying.read_token(state);
+        let mut failed = Vec::new();
         let timed_out = state.problem().map_or(ReadError::TimedOut, |_| ReadError::Misconfigured);
         // A read that has just arrived may need nothing that this node lacks.
-        let (refusal, recent) = (refusal(state), now + state.config.read_timeout);
+        let refusal = refusal(state);
+        let recent = now + state.config.read_timeout;
         let has_waited = |ticket: &Ticket| ticket.deadline + state.config.heartbeat_interval <= recent;
         let mut keep = |ticket: &Ticket| {
             if ticket.is_foreign(own) {

@@ -75,7 +75,8 @@ impl Engine {
 
     #[inline]
     pub(super) fn repair_deadline(&self) -> Option<Time> {
-        let (repairs, state) = (self.repairs.as_ref()?, &self.state);
+        let repairs = self.repairs.as_ref()?;
+        let state = &self.state;
         let is_healing = state.attachment.heals && repairs.log_damage.is_some();
         let needs_snapshot = self.snapshots.required() > state.log.snapshot().index;
         (is_healing || needs_snapshot || state.is_quarantined() || self.is_disputed())
@@ -84,10 +85,12 @@ impl Engine {
 
     #[cold]
     pub(super) fn damage_found(&mut self, damage: Damage) {
-        let (state, repairs) = (&mut self.state, self.repairs.get_or_insert_default());
+        let state = &mut self.state;
+        let repairs = self.repairs.get_or_insert_default();
         match damage {
             Damage::LogReplaced(recovered) => {
-                (repairs.log_damage, repairs.suspension) = (None, None);
+                repairs.log_damage = None;
+                repairs.suspension = None;
                 self.restart(*recovered);
                 self.state.event(Event::LogSetAside);
             }
@@ -150,8 +153,8 @@ impl Engine {
 
     /// A leader's snapshot is installed. If a restart would restore it too, the quarantine need not survive one.
     pub(super) fn state_replaced(&mut self, index: Index) {
-        let (state, database) =
-            (&mut self.state, self.repairs.as_ref().map_or(0, |repairs| repairs.database));
+        let state = &mut self.state;
+        let database = self.repairs.as_ref().map_or(0, |repairs| repairs.database);
         state.dissent.clear();
         if state.rebuild_from.take().is_some_and(|floor| index >= floor && index > database) {
             // Within one write, the hard state would come first.
@@ -202,13 +205,15 @@ impl Engine {
     fn restart(&mut self, recovered: Recovered) {
         let state = &mut self.state;
         state.set_leader(None);
-        let (boot, seed) = (BootId::new(state.unique()), state.unique());
+        let boot = BootId::new(state.unique());
+        let seed = state.unique();
         let old = match Self::new(state.config.clone(), recovered, boot, seed, state.now) {
             Ok(new) => std::mem::replace(self, new),
             Err(error) => return state.stop(Misconfiguration::Unrepairable { damage: error.to_string() }),
         };
         self.state.attachment = Attachment { replaying: None, ..old.state.attachment };
-        (self.state.clocks, self.sleep) = (old.state.clocks, old.sleep);
+        self.state.clocks = old.state.clocks;
+        self.sleep = old.sleep;
         self.state.reserved_until = old.state.reserved_until;
         self.readiness.is_monitored = old.readiness.is_monitored;
         self.repairs
@@ -289,7 +294,8 @@ impl Engine {
 
     #[cold]
     pub(super) fn repair_received(&mut self, sender: &Sender, message: Repair) {
-        let (state, from) = (&mut self.state, sender.node);
+        let state = &mut self.state;
+        let from = sender.node;
         if sender.header.instance.is_none() || sender.header.instance != state.identity().instance {
             return;
         }
@@ -299,7 +305,8 @@ impl Engine {
             (Repair::Confirmed(boot), suspension)
                 if boot == state.boot && (from_leader || suspension.is_some()) =>
             {
-                let (is_suspended, valid_for) = (suspension.is_some(), memory(state).saturating_mul(2));
+                let is_suspended = suspension.is_some();
+                let valid_for = memory(state).saturating_mul(2);
                 state.outbox.push(Task::Heal(HealStep::Confirmed { is_suspended, valid_for }));
             }
             (Repair::MajorityLost(boot), Some(suspension)) if boot == state.boot => {

@@ -112,7 +112,8 @@ impl Replication {
         if matched > state.log.last() {
             return state.refuse(from, "an acknowledgement of entries that were never sent");
         }
-        let (before, commit) = (state.log.before().index, state.log.commit());
+        let before = state.log.before().index;
+        let commit = state.log.commit();
         let Some(peer) = peer(state, from) else { return };
         peer.acknowledged(matched);
         let can_pipeline = match &peer.mode {
@@ -176,7 +177,8 @@ impl Replication {
 
 /// Notes a peer's reply. Returns false if this node is not the leader or the sender is not a peer.
 pub(super) fn peer_heard(state: &mut State, from: NodeId, store: StoreId, counts: bool) -> bool {
-    let (now, last) = (state.now, state.log.last());
+    let now = state.now;
+    let last = state.log.last();
     let Some(peer) = peer(state, from) else { return false };
     // A new store does not hold what the old one acknowledged.
     if peer.store.is_some_and(|known| known != store) {

@@ -40,7 +40,8 @@ pub(crate) enum Formation {
 
 impl Engine {
     pub(crate) fn overview(&self) -> Overview {
-        let (state, identity) = (&self.state, self.state.identity());
+        let state = &self.state;
+        let identity = self.state.identity();
         let members = &state.configuration().members;
         let own = members.get(state.node()).filter(|own| members.len() > 1 && !own.address.is_empty());
         Overview {

@@ -76,7 +76,8 @@ impl Snapshotting {
     /// No snapshot will come of the one that was started.
     pub(super) fn abort(&mut self) {
         self.compaction.abort();
-        (self.required, self.unwanted) = (0, None);
+        self.required = 0;
+        self.unwanted = None;
     }
 
     pub(super) fn failed(&mut self, state: &mut State, reason: String) {
@@ -176,7 +177,8 @@ impl Snapshotting {
         state: &mut State,
         Received { from, snapshot, configuration, bytes }: Received,
     ) -> EntryId {
-        let (last, meta) = (snapshot.meta.last, snapshot.meta.clone());
+        let last = snapshot.meta.last;
+        let meta = snapshot.meta.clone();
         state.install_snapshot(snapshot, configuration);
         self.compaction.installed(bytes);
         state.outbox.withdraw_restores();

@@ -197,7 +197,8 @@ mod tests {
                 true => Proposal::Once { session: 7.into(), sequence: 9, command },
                 false => Proposal::Stamped(command),
             };
-            let (shared, mut own) = (Bytes::from(command.clone()), Vec::with_capacity(command.len() + spare));
+            let shared = Bytes::from(command.clone());
+            let mut own = Vec::with_capacity(command.len() + spare);
             own.extend(&command);
             let encoded = wrap(own.into()).encode();
             prop_assert_eq!(&encoded, &wrap(shared.clone()).encode());

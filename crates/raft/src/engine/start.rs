@@ -127,7 +127,8 @@ impl Engine {
     ) -> Result<Snapshots, Misconfiguration> {
         let database_bytes = applier.size_bytes();
         let facts = &applier.state.facts;
-        let (state, files) = (&mut self.state, storage.snapshot_files());
+        let state = &mut self.state;
+        let files = storage.snapshot_files();
         state.attachment = Attachment {
             application_version: Some(facts.application_version),
             replaying: Some(state.log.last()).filter(|end| *end > 0),
@@ -154,8 +155,10 @@ impl Engine {
 
     /// Checks that the state machine belongs to the log, and continues after its checkpoint or in quarantine.
     fn resume(&mut self, applier: &mut AnyApplier) -> Result<(), Misconfiguration> {
-        let (applied, lineage) = (applier.applied(), self.lineage());
-        let (state, snapshot) = (&mut self.state, self.applying.dispatched());
+        let applied = applier.applied();
+        let lineage = self.lineage();
+        let state = &mut self.state;
+        let snapshot = self.applying.dispatched();
         let has_data = applied.index > 0 || applier.state.damage.is_some();
         let is_from_backup = state.is_newly_recovered() && snapshot == state.log.last();
         if is_from_backup && has_data && applier.state.instance() != state.identity().instance {

@@ -127,9 +127,10 @@ impl State {
         now: Time,
     ) -> Result<Self, ConfigError> {
         let snapshot = recovered.snapshot.take().unwrap_or_default();
-        let (disk, hard) = (recovered.store, std::mem::take(&mut recovered.hard_state));
-        let (mut log, mut outbox) =
-            (LogView::new(recovered, &snapshot, config.tail_bytes_max)?, Outbox::new(boot));
+        let disk = recovered.store;
+        let hard = std::mem::take(&mut recovered.hard_state);
+        let mut log = LogView::new(recovered, &snapshot, config.tail_bytes_max)?;
+        let mut outbox = Outbox::new(boot);
         if !log.contains(snapshot.last) {
             // The crash came after the snapshot was durable and before the log was restarted behind it.
             outbox.restart(None, snapshot.last);

@@ -121,7 +121,8 @@ impl StopChecks {
         number: u64,
         step: StopCheck,
     ) {
-        let (from, at) = (sender.node, self.checks.iter().position(|check| check.number == number));
+        let from = sender.node;
+        let at = self.checks.iter().position(|check| check.number == number);
         if matches!(step, StopCheck::Ready { .. }) {
             self.last_counted.retain(|node, _| state.configuration().members.contains(*node));
             self.last_counted.insert(from, state.now);

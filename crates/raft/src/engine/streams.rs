@@ -199,7 +199,8 @@ impl Snapshots {
             let Some(Snapshot { meta, data }) = whole(storage, meta.last)? else {
                 return Ok(done(Completion::NoData));
             };
-            let (total, offset) = (data.len() as u64, offset.min(data.len() as u64));
+            let total = data.len() as u64;
+            let offset = offset.min(data.len() as u64);
             let mut data = data.slice(offset as usize..);
             data.truncate(max_bytes);
             return Ok(Input::SnapshotLoaded { to, meta, total, offset, data }.into());
@@ -231,7 +232,8 @@ fn whole(storage: &mut dyn Storage, last: EntryId) -> Result<Option<Snapshot>, S
 fn store(files: &Files, download: Download, offset: u64, data: &[u8]) -> Result<EngineInput, StorageError> {
     let mut hash = Fingerprint::default();
     (download.term, download.last, download.total).hash(&mut hash);
-    let (store, stream) = (files.store.as_ref(), format!("r{:x}", hash.finish()));
+    let store = files.store.as_ref();
+    let stream = format!("r{:x}", hash.finish());
     let known = {
         let mut state = files.lock();
         state.is_empty = false;
@@ -257,7 +259,8 @@ fn sweep(files: &Files, floor: Index) -> Result<Option<EngineInput>, StorageErro
     if state.is_empty {
         return Ok(None);
     }
-    let (names, was_removing) = (files.store.list()?, !state.garbage.is_empty());
+    let names = files.store.list()?;
+    let was_removing = !state.garbage.is_empty();
     state.is_empty = names.is_empty();
     state.sweeps_behind = if was_removing { state.sweeps_behind + 1 } else { 0 };
     state.sending.clear();

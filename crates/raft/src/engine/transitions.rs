@@ -149,8 +149,8 @@ impl Engine {
     }
 
     pub(super) fn has_no_work(&self) -> bool {
-        let (log, calls) =
-            (&self.state.log, [self.proposals.deadline(), self.reads.deadline(), self.admin.deadline()]);
+        let log = &self.state.log;
+        let calls = [self.proposals.deadline(), self.reads.deadline(), self.admin.deadline()];
         calls == [None; 3]
             && self.repair_deadline().or(self.stop_checks.deadline()).is_none()
             && !self.verification.is_starting()

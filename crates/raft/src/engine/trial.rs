@@ -52,7 +52,8 @@ impl Engine {
     /// Takes the steps that need a state machine that has caught up.
     #[cold]
     pub(super) fn flush_upgrade(&mut self) {
-        let (state, applied) = (&mut self.state, self.applying.applied());
+        let state = &mut self.state;
+        let applied = self.applying.applied();
         let is_current = state.leader().is_some()
             && state.attachment.replaying.is_none()
             && applied > 0

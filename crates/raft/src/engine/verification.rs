@@ -83,9 +83,13 @@ impl Verification {
 
     /// The state is about to be replaced.
     pub(super) fn forget_digest(&mut self, state: &mut State) {
-        (self.is_unconfirmed, state.is_unmatched) = (false, false);
-        (self.answered, self.target, self.round) = (None, None, None);
-        (self.requested, self.startup) = (None, Startup::Done);
+        self.is_unconfirmed = false;
+        state.is_unmatched = false;
+        self.answered = None;
+        self.target = None;
+        self.round = None;
+        self.requested = None;
+        self.startup = Startup::Done;
         self.backup = None;
     }
 
@@ -124,8 +128,11 @@ impl Verification {
             let can_answer = !state.is_quarantined() && !matches!(self.startup, Startup::Computing(..));
             if (is_due || is_requested) && can_answer && !sleep.is_asleep() && self.has_unverified_peer(state)
             {
-                (self.last, self.ended) = (index, None);
-                let (term, began, digests) = (state.term(), state.now, BTreeMap::new());
+                self.last = index;
+                self.ended = None;
+                let term = state.term();
+                let began = state.now;
+                let digests = BTreeMap::new();
                 self.round = Some(Box::new(Round { term, index, began, took: None, digests }));
                 broadcast(state, &Control::Verify(index));
                 self.digest_requested(state, index);
@@ -146,7 +153,8 @@ impl Verification {
         if !is_complete && state.now.since(round.began) < took.saturating_mul(2).saturating_add(patience) {
             return false;
         }
-        let (index, mut outliers) = (round.index, round.outliers(state.node()));
+        let index = round.index;
+        let mut outliers = round.outliers(state.node());
         self.verified = round.digests().map(|(node, _)| (node, index)).collect();
         let ended = self.round.take().expect("the round was just looked at");
         let is_repaired = self.conclude(state, ended, is_complete);
@@ -202,7 +210,8 @@ impl Verification {
 
     /// Tells the nodes that a quorum contradicts. Returns whether a quorum agrees.
     fn judge(&mut self, state: &mut State, round: &Round, is_complete: bool) -> bool {
-        let (agreed, own) = (round.agreed(state), round.digests.get(&state.node()).copied().flatten());
+        let agreed = round.agreed(state);
+        let own = round.digests.get(&state.node()).copied().flatten();
         for node in agreed.into_iter().flat_map(|agreed| round.differing_from(agreed)) {
             // The message can be lost.
             self.verified.remove(&node);
@@ -233,8 +242,8 @@ impl Verification {
             state.dissent.extend(store.map(|store| (node, store)));
         }
         // One replica that never answers must not keep another from catching up.
-        (self.judged, self.incomplete) =
-            (round.term, if is_complete { 0 } else { self.incomplete.saturating_add(1) });
+        self.judged = round.term;
+        self.incomplete = if is_complete { 0 } else { self.incomplete.saturating_add(1) };
         if agreed.map_or(is_complete || self.incomplete >= INCOMPLETE_MAX, |agreed| {
             round.differing_from(agreed).all(|node| node != state.node())
                 && !(self.is_unconfirmed && own.is_some_and(|own| own.1 != agreed.1))
@@ -274,7 +283,8 @@ impl Verification {
         if self.requested.is_some_and(|(latest, _)| index < latest && self.requested_in == state.term()) {
             return;
         }
-        (self.requested, self.requested_in) = (Some((index, None)), state.term());
+        self.requested = Some((index, None));
+        self.requested_in = state.term();
         if state.attachment.has_digest && !state.is_quarantined() {
             self.target = Some(index);
         } else {

@@ -118,7 +118,8 @@ pub(crate) fn start(
     links.configure(config);
     links.start(Inbox::new(builder.inbox().clone()))?;
     let observer = Observer::new(config, core.status(), core.read_token());
-    let (published, token) = (observer.publisher.observer(), Arc::clone(&observer.token));
+    let published = observer.publisher.observer();
+    let token = Arc::clone(&observer.token);
     let was_ready = Arc::clone(&observer.was_ready);
     let (jobs, queue) = queue::queue();
     let quota = Arc::new(Quota::new(config));
@@ -337,7 +338,8 @@ impl Host for RaftHost {
         self.links.stop();
         self.snapshots.close();
         // The other fields are dropped now, which wakes pending callers and ends the applier's queue.
-        let (applier, seeding) = (self.applier, self.seeding.inspect(JoinHandle::abort));
+        let applier = self.applier;
+        let seeding = self.seeding.inspect(JoinHandle::abort);
         let feed = self.feed;
         async {
             for task in seeding.into_iter().chain([applier]) {
@@ -463,7 +465,9 @@ fn wall_clock() -> SystemTime {
     if let Some(simulated) = simulation::wall_clock() {
         return simulated;
     }
-    let (tokio, real, wall) = (Instant::now().into_std(), std::time::Instant::now(), SystemTime::now());
+    let tokio = Instant::now().into_std();
+    let real = std::time::Instant::now();
+    let wall = SystemTime::now();
     let ahead = wall.checked_add(tokio.saturating_duration_since(real));
     ahead.and_then(|wall| wall.checked_sub(real.saturating_duration_since(tokio))).unwrap_or(wall)
 }

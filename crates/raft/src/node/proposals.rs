@@ -191,7 +191,8 @@ impl AnyNode {
     }
 
     fn admit(&self, command: &EncodedCommand, slot: Option<Slot>) -> Result<(Reply, Pending), ProposeError> {
-        let (len, max) = (command.len(), self.command_bytes_max);
+        let len = command.len();
+        let max = self.command_bytes_max;
         if len > max {
             return Err(ProposeError::TooLarge { len, max });
         }

@@ -255,7 +255,8 @@ impl AnySession {
         mut doubt: Option<ProposeError>,
         empty_slot: fn() -> Slot,
     ) -> Result<Slot, ProposeError> {
-        let (mut retries, mut is_reopened) = (Retries::new(self.node.proposal_timeout), false);
+        let mut retries = Retries::new(self.node.proposal_timeout);
+        let mut is_reopened = false;
         self.unanswered = Some(command.clone());
         // If the session expired between two attempts, the outcome would stay unknown.
         let mut must_reopen = doubt.is_none() && self.renewed.elapsed() >= self.node.sessions.timeout / 2;

@@ -278,7 +278,8 @@ fn open(mut storage: Box<dyn Storage>) -> Result<(Opened, Recovered), StorageErr
     let check = cause.as_ref().and_then(|_| storage.health_check());
     let recorded = check.as_ref().and_then(HealthCheck::healer).and_then(|(log, group)| log.identity(group));
     let (cause, (identity, voters)) = cause.zip(recorded).ok_or(error)?;
-    let (damage, hard_state) = (Some(Damage::LogFailed(cause, Some(voters))), identity.replacement(0));
+    let damage = Some(Damage::LogFailed(cause, Some(voters)));
+    let hard_state = identity.replacement(0);
     Ok((Opened { storage, check, damage }, Recovered { hard_state, ..Recovered::default() }))
 }
 

@@ -34,8 +34,8 @@ fn payload(payload: &Payload) -> String {
         Payload::Vote { last } => format!("RequestVote, log ends at {}", last.index),
         Payload::VoteReply { granted } => format!("Vote {}", vote(granted)),
         Payload::Append { previous, commit, entries } => {
-            let (first, last) =
-                (previous.index.saturating_add(1), previous.index.saturating_add(entries.len() as u64));
+            let first = previous.index.saturating_add(1);
+            let last = previous.index.saturating_add(entries.len() as u64);
             match entries.len() {
                 0 => format!("AppendEntries probe after {}, commit {commit}", previous.index),
                 1 => format!("AppendEntries {first}, commit {commit}"),

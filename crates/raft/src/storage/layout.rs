@@ -54,7 +54,8 @@ pub(super) fn encode_entry(entry: &Entry) -> ([u8; ENTRY_HEAD_BYTES], Bytes) {
 }
 
 pub(super) fn decode_entry(index: Index, mut record: Bytes) -> Result<Entry, LayoutError> {
-    let (kind, term) = (record.try_get_u8()?, record.try_get_u64_le()?);
+    let kind = record.try_get_u8()?;
+    let term = record.try_get_u64_le()?;
     let payload = match kind {
         ENTRY_BLANK if record.is_empty() => EntryPayload::Blank,
         ENTRY_BLANK => return Err(LayoutError::Trailing),

@@ -182,7 +182,8 @@ impl<D: Disk> Log<D> {
     ///
     /// As for [`Log::open`].
     pub fn with_disk(disk: D, config: quorate_wal::Config) -> Result<Self, StorageError> {
-        let (limits, concurrent) = (Limits::of(&config), disk.concurrent());
+        let limits = Limits::of(&config);
+        let concurrent = disk.concurrent();
         let wal = quorate_wal::Log::with_disk(disk, config).map_err(opening)?;
         Ok(Self::on(Arc::new(Shared::new(Device::new(Ok(wal), None), concurrent)), limits, 0))
     }
@@ -193,7 +194,8 @@ impl<D: Disk> Log<D> {
     ///
     /// As for [`Log::open_healing`].
     pub fn with_disk_healing(disk: D, config: quorate_wal::Config) -> Result<Self, StorageError> {
-        let (limits, concurrent) = (Limits::of(&config), disk.concurrent());
+        let limits = Limits::of(&config);
+        let concurrent = disk.concurrent();
         let mut healer = Healer::new(disk, config)?;
         let wal = match healer.open() {
             Err(error) if error.is_corruption() && healer.salvage_identities()? => Err(error),

@@ -75,9 +75,11 @@ impl Manifest {
 
     /// Finds the parts that an interrupted download has stored.
     pub(crate) fn resume(files: &dyn SnapshotFiles, stream: String) -> Result<Self, StorageError> {
-        let (names, mut manifest) = (files.list()?, Self::new(stream));
+        let names = files.list()?;
+        let mut manifest = Self::new(stream);
         loop {
-            let (start, prefix) = (manifest.len(), format!("p-{}-{:x}-", manifest.stream, manifest.len()));
+            let start = manifest.len();
+            let prefix = format!("p-{}-{:x}-", manifest.stream, manifest.len());
             let end = |name: &String| u64::from_str_radix(name.strip_prefix(&prefix)?, 16).ok();
             match names.iter().filter_map(end).find(|end| *end > start) {
                 Some(end) => manifest.ends.push(end),

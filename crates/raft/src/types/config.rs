@@ -341,7 +341,8 @@ impl Config {
     ) -> Self {
         (self.addresses, self.repeated) = Default::default();
         for (node, address) in members {
-            let (node, address) = (node.into(), address.to_string().trim().to_owned());
+            let node = node.into();
+            let address = address.to_string().trim().to_owned();
             if let Some(earlier) = self.addresses.insert(node, address.clone()).filter(|it| *it != address) {
                 self.repeated.get_or_insert(UnusableAddress::repeated(node, &earlier, address));
             }

@@ -99,7 +99,8 @@ impl Identity {
 
     /// The hard state of an empty store that takes this one's place. It has no vote, and never bootstraps.
     pub(crate) fn replacement(self, salt: u64) -> HardState {
-        let (Self { node, instance, name, .. }, mut hard) = (self, HardState::default());
+        let Self { node, instance, name, .. } = self;
+        let mut hard = HardState::default();
         Self { node, salt, instance, name, joining: true, quarantined: true, ..Self::default() }
             .write(&mut hard);
         hard

@@ -244,8 +244,11 @@ fn decode_payload(kind: u8, reader: &mut Reader) -> Result<Payload, WireError> {
         9 => Payload::Heartbeat { commit: reader.id()?, round: reader.u64()? },
         10 => Payload::HeartbeatReply { round: reader.u64()?, last: reader.u64()? },
         11 => {
-            let (last, total, offset) = (reader.id()?, reader.u64()?, reader.u64()?);
-            let (membership, length) = (reader.u32()? as usize, reader.u32()? as usize);
+            let last = reader.id()?;
+            let total = reader.u64()?;
+            let offset = reader.u64()?;
+            let membership = reader.u32()? as usize;
+            let length = reader.u32()? as usize;
             let membership = decode_membership(reader.bytes(membership)?)?;
             let data = reader.bytes(length)?;
             Payload::Snapshot { meta: SnapshotMeta { last, membership }, total, offset, data }
@@ -261,19 +264,22 @@ fn decode_payload(kind: u8, reader: &mut Reader) -> Result<Payload, WireError> {
             Payload::SnapshotReply { last, progress }
         }
         13 => {
-            let (boot, sequence) = (BootId::new(reader.u64()?), reader.u64()?);
+            let boot = BootId::new(reader.u64()?);
+            let sequence = reader.u64()?;
             let lengths = reader.list::<_, Vec<_>>(Reader::u32)?;
             let commands =
                 lengths.into_iter().map(|length| reader.bytes(length as usize)).collect::<Result<_, _>>()?;
             Payload::Forward { boot, sequence, commands }
         }
         14 => {
-            let (boot, sequence) = (BootId::new(reader.u64()?), reader.u64()?);
+            let boot = BootId::new(reader.u64()?);
+            let sequence = reader.u64()?;
             Payload::Forwarded { boot, sequence, first: reader.optional_u64("index")? }
         }
         15 => Payload::ReadIndex { boot: BootId::new(reader.u64()?), sequence: reader.u64()? },
         16 => {
-            let (boot, sequence) = (BootId::new(reader.u64()?), reader.u64()?);
+            let boot = BootId::new(reader.u64()?);
+            let sequence = reader.u64()?;
             Payload::ReadIndexReply { boot, sequence, index: reader.optional_u64("index")? }
         }
         _ => return Err(WireError::Field("kind")),
@@ -301,7 +307,8 @@ fn put_entry(entry: &Entry, head: &mut BytesMut, payloads: &mut Vec<Bytes>) {
 }
 
 fn decode_append(reader: &mut Reader) -> Result<Payload, WireError> {
-    let (previous, commit) = (reader.id()?, reader.u64()?);
+    let previous = reader.id()?;
+    let commit = reader.u64()?;
     let count = reader.count(ENTRY_HEAD_BYTES)?;
     let mut heads = Vec::with_capacity(count);
     for _ in 0..count {

@@ -93,7 +93,8 @@ impl MinRttConfig {
     ///
     /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn check(&self) -> Result<(), ConfigError> {
-        let (second, day) = (Duration::from_secs(1), Duration::from_secs(24 * 3600));
+        let second = Duration::from_secs(1);
+        let day = Duration::from_secs(24 * 3600);
         let windows = Duration::from_millis(1)..=Duration::from_secs(60);
         ConfigError::first([
             ("most", self.most.into(), "1 to 1,000,000", (1..=1_000_000).contains(&self.most)),
@@ -176,7 +177,8 @@ impl MinRtt {
         if self.measuring {
             return;
         }
-        let (window, probe) = (now + self.config.window, now + self.config.probe_every);
+        let window = now + self.config.window;
+        let probe = now + self.config.probe_every;
         if self.window_end > window + apart {
             self.window_end = window;
         }
@@ -187,7 +189,8 @@ impl MinRtt {
 
     fn clear(&mut self) {
         self.rtts.clear();
-        (self.dropped, self.most_in_flight) = (0, 0);
+        self.dropped = 0;
+        self.most_in_flight = 0;
     }
 
     fn measured(&mut self, now: Time) {

@@ -109,7 +109,8 @@ impl Vegas {
         if self.samples < self.probe_after {
             return false;
         }
-        (self.samples, self.probe_after) = (0, 0);
+        self.samples = 0;
+        self.probe_after = 0;
         true
     }
 }

@@ -49,8 +49,10 @@ impl Bulkhead {
             return;
         }
         let debt = &self.partitions[at].debt;
-        let (held, before) = (debt.holds(Some(now)), debt.since());
-        let (pause, longest) = (now.since(Time::from_nanos(before)), reclaim * LONGEST);
+        let held = debt.holds(Some(now));
+        let before = debt.since();
+        let pause = now.since(Time::from_nanos(before));
+        let longest = reclaim * LONGEST;
         let comes_back = before != 0 && pause <= longest;
         let lasts = if comes_back { (pause * 2).clamp(reclaim, longest) } else { reclaim };
         let permits = if held { debt.permits.load(Ordering::Relaxed).saturating_add(1) } else { 1 };

@@ -106,9 +106,10 @@ impl Waiters {
     ) -> Option<usize> {
         let lines = self.lines.iter().enumerate().filter(|(at, line)| line.head != NONE && may(*at));
         let first = lines.min_by(|(left, left_line), (right, right_line)| {
-            let ((out, weight), (other, other_weight)) = (standing(*left), standing(*right));
-            let (mine, theirs) =
-                (u64::from(out) * u64::from(other_weight), u64::from(other) * u64::from(weight));
+            let (out, weight) = standing(*left);
+            let (other, other_weight) = standing(*right);
+            let mine = u64::from(out) * u64::from(other_weight);
+            let theirs = u64::from(other) * u64::from(weight);
             let ticket = |line: &Line| self.places[line.head as usize].ticket;
             mine.cmp(&theirs).then(ticket(left_line).cmp(&ticket(right_line)))
         });
@@ -186,7 +187,9 @@ impl Waiters {
     fn unlink(&mut self, at: u32) -> Option<Waker> {
         self.deadlines.remove(at);
         let place = &mut self.places[at as usize];
-        let (before, after, partition) = (place.before, place.after, place.partition);
+        let before = place.before;
+        let after = place.after;
+        let partition = place.partition;
         let waker = place.waker.take();
         match before {
             NONE => self.lines[partition].head = after,

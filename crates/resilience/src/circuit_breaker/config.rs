@@ -109,7 +109,8 @@ impl BreakerConfig {
         let whole = whole.min(u128::from(nanos(self.open_max)));
         let spread = whole * u128::from(self.jitter.get()) / 1_000_000;
         // Cap the bounds, not the result: otherwise half of all clients would hit the cap and probe together.
-        let (shortest, longest) = (whole - spread, (whole + spread).min(u128::from(nanos(self.open_max))));
+        let shortest = whole - spread;
+        let longest = (whole + spread).min(u128::from(nanos(self.open_max)));
         let jittered = shortest + (((longest - shortest) * u128::from(draw)) >> 64);
         Duration::from_nanos(u64::try_from(jittered).unwrap_or(u64::MAX))
     }

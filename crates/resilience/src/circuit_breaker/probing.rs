@@ -9,7 +9,8 @@ use crate::sync::Ordering;
 impl Breaker {
     /// Whether the probes show recovery; `None` while undecided.
     pub(super) fn verdict(&self, word: Word) -> Option<bool> {
-        let (probes, done) = (u64::from(self.tunables.probes()), u64::from(word.done()));
+        let probes = u64::from(self.tunables.probes());
+        let done = u64::from(word.done());
         let broken = self.tunables.failure_rate().is_reached(word.failed().into(), probes)
             || self.tunables.slow_rate().is_reached(word.slow().into(), probes);
         if broken { Some(false) } else { (done >= probes).then_some(true) }
@@ -22,7 +23,8 @@ impl Breaker {
             return None;
         }
         let hung = u64::from(word.in_flight());
-        let (made, failed) = (hung + u64::from(word.done()), hung + u64::from(word.failed()));
+        let made = hung + u64::from(word.done());
+        let failed = hung + u64::from(word.failed());
         let broken = self.tunables.failure_rate().is_reached(failed, made)
             || self.tunables.slow_rate().is_reached(hung + u64::from(word.slow()), made);
         (made > 0).then_some(!broken)

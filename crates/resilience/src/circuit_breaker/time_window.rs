@@ -114,7 +114,8 @@ impl TimeWindow {
     ) -> Option<Counts> {
         loop {
             let slice = self.slice_at(now);
-            let (empty, first) = (self.empty(epoch, slice), self.first_word(slice));
+            let empty = self.empty(epoch, slice);
+            let first = self.first_word(slice);
             let word = &self.words[first + kind(ending)];
             let seen = word.load(Ordering::Relaxed);
             let next = if let Some(count) = self.count(seen, empty) {
@@ -176,7 +177,8 @@ impl TimeWindow {
         let latest = self.slice_at(now);
         let mut sums = [0; KINDS];
         for slice in (latest + 1).saturating_sub(self.slices)..=latest {
-            let (first, empty) = (self.first_word(slice), self.empty(epoch, slice));
+            let first = self.first_word(slice);
+            let empty = self.empty(epoch, slice);
             for (sum, word) in sums.iter_mut().zip(&self.words[first..first + KINDS]) {
                 *sum += self.count(word.load(Ordering::Relaxed), empty).unwrap_or(0);
             }
@@ -248,7 +250,8 @@ mod tests {
     fn a_full_count_is_halved_by_one_thread_alone() {
         let window = counted(Duration::from_secs(1), 1_000);
         window.words[0].store(window.empty(3, 0) + window.full, Ordering::Relaxed);
-        let (good, bad) = (Ending { failed: false, slow: false }, Ending { failed: true, slow: false });
+        let good = Ending { failed: false, slow: false };
+        let bad = Ending { failed: true, slow: false };
         let counts = || window.counts(3, Time::ZERO);
         // While another thread halves, the full count is left alone and failures are still evaluated.
         window.halving.store(1, Ordering::Relaxed);

@@ -61,7 +61,9 @@ impl Breaker {
         self.tally.forget(word.epoch());
         self.word.store(word.0, Ordering::Release);
         if let Some(listener) = &self.listener {
-            let (from, to, sequence) = (public(from.kind()), public(to), word.epoch());
+            let from = public(from.kind());
+            let to = public(to);
+            let sequence = word.epoch();
             listener(BreakerEvent { from, to, at: now, until, counts, sequence });
         }
     }

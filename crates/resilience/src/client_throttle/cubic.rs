@@ -92,14 +92,17 @@ impl CubicRate {
         self.measure(now);
         let wanted = if throttling {
             let rate = if self.throttled { self.measured.min(self.fill_rate) } else { self.measured };
-            (self.last_max, self.last_throttle, self.throttled) = (rate, now, true);
+            self.last_max = rate;
+            self.last_throttle = now;
+            self.throttled = true;
             rate * BETA
         } else {
             Self::curve(self.last_max, now.since(self.last_throttle))
         };
         self.refill(now);
         let rate = wanted.min(2.0 * self.measured);
-        (self.fill_rate, self.capacity) = (rate.max(FILL_MIN), rate.max(CAPACITY_MIN));
+        self.fill_rate = rate.max(FILL_MIN);
+        self.capacity = rate.max(CAPACITY_MIN);
         self.tokens = self.tokens.min(self.capacity);
     }
 
@@ -129,7 +132,8 @@ impl CubicRate {
         if bucket > self.bucket {
             let rate = self.requests / ((bucket - self.bucket) as f64 / 2.0);
             self.measured = rate * SMOOTH + self.measured * (1.0 - SMOOTH);
-            (self.requests, self.bucket) = (0.0, bucket);
+            self.requests = 0.0;
+            self.bucket = bucket;
         }
     }
 }

@@ -75,7 +75,8 @@ impl Recent {
 
     /// Records the current counts as the start of the last `slices` slices.
     fn note_starts(&self, slice: u64, slices: u64) {
-        let (asked, accepted) = (self.asked.load(Ordering::Acquire), self.accepted.load(Ordering::Acquire));
+        let asked = self.asked.load(Ordering::Acquire);
+        let accepted = self.accepted.load(Ordering::Acquire);
         for back in 0..slices {
             let (asked_start, accepted_start) = &self.starts[slice.wrapping_sub(back) as usize % SLICES];
             asked_start.store(asked, Ordering::Release);

@@ -103,7 +103,8 @@ mod tests {
 
     #[test]
     fn all_say_the_same_whenever_they_were_made() {
-        let (one, other) = (QuantaClock::new(), QuantaClock::new());
+        let one = QuantaClock::new();
+        let other = QuantaClock::new();
         assert_eq!(one.offset, other.offset);
         assert!(SystemClock.now().since(one.now()) < std::time::Duration::from_secs(1));
     }

@@ -15,7 +15,8 @@ fn goes_on(moment: u64, newest: u64, apart: u64) -> u64 {
     if moment <= newest {
         return if newest - moment <= apart { moment } else { newest };
     }
-    let (left, twice) = (END.saturating_sub(newest), apart.saturating_mul(2));
+    let left = END.saturating_sub(newest);
+    let twice = apart.saturating_mul(2);
     if moment - newest <= (left / 4).max(twice) {
         moment
     } else {
@@ -120,7 +121,8 @@ mod tests {
     #[test]
     fn time_goes_on_from_wherever_the_clock_was_set_back() {
         let at = Time::from_millis;
-        let (shared, mut own) = (GoneBack::default(), Onward::default());
+        let shared = GoneBack::default();
+        let mut own = Onward::default();
         let mut newest = 0;
         // Pairs of raw and adjusted readings.
         for (read, moment) in [
@@ -143,7 +145,9 @@ mod tests {
     fn no_series_of_readings_reaches_the_end_of_time() {
         let year = 365 * 24 * 3_600 * 1_000_000_000;
         let wild = [u64::MAX, u64::MAX / 2, 300 * year, 100 * year, 40 * year, 5_u64.wrapping_sub(10)];
-        let (shared, mut own, mut newest) = (GoneBack::default(), Onward::default(), 0);
+        let shared = GoneBack::default();
+        let mut own = Onward::default();
+        let mut newest = 0;
         for second in 1..1_000_u64 {
             let now = second * 1_000_000_000;
             for read in [now, wild[second as usize % wild.len()], now, now + 1_000_000] {

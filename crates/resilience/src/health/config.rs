@@ -107,8 +107,9 @@ impl HealthConfig {
     ///
     /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn check(&self) -> Result<(), ConfigError> {
-        let (least, hour, day) =
-            (Duration::from_millis(1), Duration::from_secs(3600), Duration::from_secs(24 * 3600));
+        let least = Duration::from_millis(1);
+        let hour = Duration::from_secs(3600);
+        let day = Duration::from_secs(24 * 3600);
         let checks = self.checks.unwrap_or_default();
         let outliers = &self.outliers;
         ConfigError::first([

@@ -128,7 +128,10 @@ impl Endpoint {
         // A multiplier that kept growing at the cap would take as long to decay as the fault lasted.
         self.ejections += u32::from(first.saturating_mul(self.ejections) < longest);
         self.ejected_until = Some(now + first.saturating_mul(self.ejections).min(longest));
-        (self.calls, self.failures, self.failures_in_a_row, self.was_ejected) = (0, 0, 0, true);
+        self.calls = 0;
+        self.failures = 0;
+        self.failures_in_a_row = 0;
+        self.was_ejected = true;
         self.may_return_early = !self.is_on_probation || !self.streak_is_good;
         self.is_check_stale = self.open.is_some();
         self.settle(now);
@@ -141,7 +144,9 @@ impl Endpoint {
             // Calls that hang have no result, so an interval without successes proves nothing.
             self.is_on_probation &= self.calls == self.failures;
         }
-        (self.calls, self.failures, self.was_ejected) = (0, 0, self.ejected_until.is_some());
+        self.calls = 0;
+        self.failures = 0;
+        self.was_ejected = self.ejected_until.is_some();
     }
 
     pub(super) fn readmit(&mut self, now: Time) {
@@ -154,7 +159,8 @@ impl Endpoint {
     pub(super) fn weight(&self, now: Time, slow_start: Duration) -> Rate {
         const LEAST: u128 = 100_000;
         let Some(since) = self.usable_since else { return Rate::ZERO };
-        let (passed, whole) = (now.since(since).as_nanos(), slow_start.as_nanos());
+        let passed = now.since(since).as_nanos();
+        let whole = slow_start.as_nanos();
         if passed >= whole {
             return Rate::ALL;
         }

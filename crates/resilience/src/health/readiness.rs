@@ -36,7 +36,8 @@ use crate::sync::{Mutex, hold};
 /// ```
 #[doc(alias("watch"))]
 pub fn readiness<T: Clone + PartialEq>(initial: T) -> (ReadinessPublisher<T>, Readiness<T>) {
-    let (value, wakers) = (Arc::new(initial), BTreeMap::new());
+    let value = Arc::new(initial);
+    let wakers = BTreeMap::new();
     let state = State { value, version: 0, is_over: false, followers: 0, wakers };
     let shared = Arc::new(Mutex::new(state));
     let publisher = ReadinessPublisher { shared };

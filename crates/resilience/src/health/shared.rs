@@ -128,7 +128,8 @@ impl<C: Timer> HealthDriver<C> {
         Answer: Future<Output = bool>,
     {
         let mut asking = Asking::new();
-        let (mut sleep, mut sleep_until) = (pin!(None::<C::Sleep>), Time::MAX);
+        let mut sleep = pin!(None::<C::Sleep>);
+        let mut sleep_until = Time::MAX;
         poll_fn(|context| {
             loop {
                 let now = self.shared.clock.now();

@@ -239,7 +239,8 @@ where
 /// request has room for one listener.
 fn watch_connection<B>(request: &mut Request<B>) -> Option<CaptureConnection> {
     let theirs = std::mem::take(request.extensions_mut());
-    let (count, connection) = (theirs.len(), capture_connection(request));
+    let count = theirs.len();
+    let connection = capture_connection(request);
     request.extensions_mut().extend(theirs);
     (request.extensions().len() > count).then_some(connection)
 }

@@ -49,7 +49,8 @@ fn unescape(quoted: &[u8]) -> Option<Vec<u8>> {
 
 /// Splits at each `separator` outside quoted strings, from the right. Parts are trimmed, and empty ones skipped.
 fn rsplit_unquoted(text: &[u8], separator: u8) -> impl Iterator<Item = &[u8]> {
-    let (mut rest, mut is_quoted) = (Some(text), false);
+    let mut rest = Some(text);
+    let mut is_quoted = false;
     let parts = std::iter::from_fn(move || {
         let text = rest?;
         let at = (0..text.len()).rfind(|&at| {

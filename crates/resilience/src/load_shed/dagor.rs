@@ -176,7 +176,8 @@ impl Dagor {
     }
 
     fn is_over(&self, now: Time) -> bool {
-        let (now, end) = (now.as_nanos(), self.window_end.load(Ordering::Relaxed));
+        let now = now.as_nanos();
+        let end = self.window_end.load(Ordering::Relaxed);
         // An end this far ahead predates a clock step.
         let window = clock::nanos(self.config.window);
         now >= end
@@ -221,7 +222,9 @@ impl Dagor {
 
 /// Moves the threshold past `wanted` calls, stopping after `unknown` empty levels or at the end.
 fn walk(from: usize, wanted: u64, unknown: usize, step: impl Fn(usize) -> Option<(usize, u64)>) -> usize {
-    let (mut level, mut passed, mut unknown) = (from, 0, unknown);
+    let mut level = from;
+    let mut passed = 0;
+    let mut unknown = unknown;
     while passed < wanted && unknown > 0 {
         let Some((next, count)) = step(level) else { break };
         (level, passed) = (next, passed + count);

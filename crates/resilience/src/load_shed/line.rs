@@ -63,9 +63,11 @@ impl ShedLine {
     /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn new(at_once: u32, config: ShedQueueConfig) -> Result<Self, ConfigError> {
         ConfigError::first([("at_once", at_once.into(), "at least 1", at_once > 0)])?;
-        let (queue, turns) = (ShedQueue::new(config)?, Turns::default());
+        let queue = ShedQueue::new(config)?;
+        let turns = Turns::default();
         let service_time = Quantile::new(Rate::percent(50), Duration::from_secs(30))?;
-        let (none, ended) = (Duration::ZERO, Time::ZERO);
+        let none = Duration::ZERO;
+        let ended = Time::ZERO;
         let shared = Shared { queue, service_time: none, last_took: none, ended, turns, running: 0, at_once };
         Ok(Self { shared: Mutex::new(shared), service_time })
     }

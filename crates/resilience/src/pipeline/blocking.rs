@@ -65,7 +65,8 @@ impl<C: Clock> Flow<&Pipeline<C>, C> {
         judge: impl Judge<T, E>,
         mut wait: impl FnMut(Duration),
     ) -> Result<T, CallError<E>> {
-        (self.caller, self.deadline) = (caller, deadline);
+        self.caller = caller;
+        self.deadline = deadline;
         let mut next = self.begin();
         let mut earlier = None;
         loop {

@@ -183,7 +183,8 @@ where
 {
     pub(crate) fn new(pipeline: P, op: Op, judge: J) -> Self {
         let mut flow = Flow::new(pipeline);
-        (flow.is_once, flow.route) = (op.is_once(), judge.balancer_route());
+        flow.is_once = op.is_once();
+        flow.route = judge.balancer_route();
         Self {
             racer: None,
             hedges: Vec::new(),
@@ -227,7 +228,8 @@ where
                     break;
                 }
                 Next::Over(result) => {
-                    (self.phase, self.settled) = (Phase::Settled, Some(result));
+                    self.phase = Phase::Settled;
+                    self.settled = Some(result);
                     break;
                 }
                 Next::Wait(_) => unreachable!("nothing races before the first attempt has started"),
@@ -249,7 +251,8 @@ where
 
     #[cfg(feature = "tower")]
     fn wait_unpolled(&mut self, phase: Phase, at: Time) {
-        (self.phase, self.sleep_until) = (phase, at);
+        self.phase = phase;
+        self.sleep_until = at;
         let wait = at.since(self.flow.now());
         self.sleep = Some(self.flow.clock().sleep(wait));
     }

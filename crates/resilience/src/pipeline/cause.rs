@@ -49,7 +49,8 @@ impl<E: fmt::Debug + fmt::Display> Error for LastFailure<E> {}
 
 /// What the error's longer forms add to its message, if anything.
 fn describe_causes(error: &(impl fmt::Debug + fmt::Display)) -> Option<String> {
-    let (message, long) = (error.to_string(), format!("{error:#}"));
+    let message = error.to_string();
+    let long = format!("{error:#}");
     if long != message {
         return Some(long.strip_prefix(&format!("{message}: ")).unwrap_or(&long).to_owned());
     }

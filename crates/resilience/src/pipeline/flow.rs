@@ -150,7 +150,8 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
     pub(super) fn now(&mut self) -> Time {
         if self.is_stale || self.has_run_on {
             self.now = self.now.max(self.pipeline.clock.now());
-            (self.is_stale, self.has_run_on) = (false, false);
+            self.is_stale = false;
+            self.has_run_on = false;
         }
         self.now
     }
@@ -213,12 +214,14 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
     /// Marks the next hedge as due if its time has come.
     pub(super) fn check_hedge(&mut self) {
         if self.now() >= self.hedge_at {
-            (self.hedge_at, self.is_hedge_due) = (Time::MAX, true);
+            self.hedge_at = Time::MAX;
+            self.is_hedge_due = true;
         }
     }
 
     fn stop_hedging(&mut self) {
-        (self.hedge_at, self.is_hedge_due) = (Time::MAX, false);
+        self.hedge_at = Time::MAX;
+        self.is_hedge_due = false;
     }
 
     /// Returns the context for the hedge that is due, if it is allowed.
@@ -341,7 +344,9 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         verdict: Verdict,
         not_retried: Option<NoRetry>,
     ) -> CallError<E> {
-        let (attempts, caller, deadline) = (self.retry.made, self.caller, self.deadline);
+        let attempts = self.retry.made;
+        let caller = self.caller;
+        let deadline = self.deadline;
         CallError {
             last: LastFailure { kind, earlier: None },
             verdict,

@@ -70,9 +70,13 @@ impl Passage {
         now: Time,
         outer_end: Time,
     ) -> Result<Progress, Refusal> {
-        (self.entered, self.began, self.free_at, self.held_by) = (now, now, now, 0);
+        self.entered = now;
+        self.began = now;
+        self.free_at = now;
+        self.held_by = 0;
         if level.is_empty() {
-            (self.end, self.has_own_end) = (outer_end, false);
+            self.end = outer_end;
+            self.has_own_end = false;
             return Ok(Progress::Through);
         }
         self.go_through(level, caller, now, outer_end)

@@ -242,7 +242,8 @@ impl Limit {
 }
 
 fn check(stages: &Stages) -> Result<(), StageError> {
-    let (mut retry, mut hedge) = (None, None);
+    let mut retry = None;
+    let mut hedge = None;
     let mut outer: Option<Duration> = None;
     // Policy addresses, to detect duplicates.
     let mut gates: Vec<*const ()> = Vec::new();

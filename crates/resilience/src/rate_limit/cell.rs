@@ -171,7 +171,9 @@ impl Cell {
     /// cancelled.
     pub(super) fn give_back(&self, asked: Asked<'_>, (began, taken): (Time, u64), permits: u32) {
         let Asked { terms, newest, now, .. } = asked;
-        let (term, here, took_at) = (terms.of(taken), asked.moment(), terms.read(began));
+        let term = terms.of(taken);
+        let here = asked.moment();
+        let took_at = terms.read(began);
         let cost = term.interval() * u64::from(permits);
         let waits = |word: u64, moment| under(term, word & !EPOCH_MASK, moment).saturating_sub(term.whole());
         let since = if now < began { u64::MAX } else { term.ticks_in(now.since(began)) };

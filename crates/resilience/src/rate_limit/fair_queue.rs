@@ -172,13 +172,15 @@ impl<T> FairQueue<T> {
             Ok(at) => at,
             Err(reason) => return Err((item, Rejected::new(reason, None))),
         };
-        let (weight, cost) = (weight.max(1), cost.max(1));
+        let weight = weight.max(1);
+        let cost = cost.max(1);
         self.pushed += 1;
         let known = &mut self.tenants[at as usize];
         known.weight = weight;
         let start = known.finish.max(self.virtual_time);
         let length = u128::from(cost) * SCALE / u128::from(weight);
-        let (number, came) = (self.pushed, self.virtual_time);
+        let number = self.pushed;
+        let came = self.virtual_time;
         known.finish = start + length;
         self.paid_by = self.paid_by.max(known.finish);
         if known.entries.is_empty() {
@@ -255,7 +257,9 @@ impl<T> FairQueue<T> {
         if let Some(known) = known {
             return Ok(known);
         }
-        let (name, weight, finish) = (tenant, 1, self.virtual_time);
+        let name = tenant;
+        let weight = 1;
+        let finish = self.virtual_time;
         let new = Tenant { name, weight, finish, entries: List::EMPTY };
         let at = if self.tenants.len() < self.config.tenants {
             self.tenants.push(new);

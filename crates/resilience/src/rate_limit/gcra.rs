@@ -232,7 +232,8 @@ impl Reservation<'_> {
     /// after a quota change.
     pub fn cancel(self, now: Time) {
         if self.permits > 0 {
-            let (limiter, taken) = (self.limiter, (self.began, self.taken.word));
+            let limiter = self.limiter;
+            let taken = (self.began, self.taken.word);
             limiter.state.cell.give_back(limiter.asked(now), taken, self.permits);
         }
     }

@@ -251,7 +251,8 @@ impl KeyedLimiter {
     fn sets_of(&self, hash: u64) -> [usize; 2] {
         let sets = self.sets.len();
         let part = |hash: u64| ((u128::from(hash) * sets as u128) >> 64) as usize;
-        let (first, second) = (part(hash), part(hash.rotate_left(32)));
+        let first = part(hash);
+        let second = part(hash.rotate_left(32));
         [first, if second != first { second } else { (first + 1) % sets }]
     }
 

@@ -52,8 +52,8 @@ impl Quota {
         ])?;
         let nanos = clock::nanos(per);
         let (interval, ticks) = fraction(nanos, u64::from(permits));
-        let (exact, kept) =
-            (u128::from(nanos) * u128::from(ticks), u128::from(interval) * u128::from(permits));
+        let exact = u128::from(nanos) * u128::from(ticks);
+        let kept = u128::from(interval) * u128::from(permits);
         let near = exact.abs_diff(kept) * FAR_OFF <= exact;
         ConfigError::first([(
             "permits",
@@ -100,15 +100,18 @@ impl fmt::Display for Quota {
 /// `numerator / denominator` as a fraction with a denominator of at most [`TICKS_MAX`]: itself in lowest terms, or the
 /// first convergent of its continued fraction that is near enough, or the last that fits.
 fn fraction(numerator: u64, denominator: u64) -> (u64, u64) {
-    let (mut left, mut right) = (u128::from(numerator), u128::from(denominator));
-    let (mut before, mut last) = ((0, 1), (1, 0));
+    let mut left = u128::from(numerator);
+    let mut right = u128::from(denominator);
+    let mut before = (0, 1);
+    let mut last = (1, 0);
     while right != 0 {
         let whole = left / right;
         let next: (u128, u128) = (whole * last.0 + before.0, whole * last.1 + before.1);
         if next.1 > u128::from(TICKS_MAX) {
             break;
         }
-        (before, last) = (last, next);
+        before = last;
+        last = next;
         (left, right) = (right, left % right);
         let off = (last.0 * u128::from(denominator)).abs_diff(last.1 * u128::from(numerator));
         if off * NEAR_ENOUGH <= u128::from(numerator) * last.1 && last.0 > 0 {

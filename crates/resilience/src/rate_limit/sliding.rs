@@ -130,10 +130,12 @@ impl SlidingCounter {
 
     fn look(&self, word: u64, now: Time) -> Seen {
         let number = word >> (2 * COUNT_BITS);
-        let (before, current) = (word >> COUNT_BITS & COUNT_MASK, word & COUNT_MASK);
+        let before = word >> COUNT_BITS & COUNT_MASK;
+        let current = word & COUNT_MASK;
         let gone_back = self.gone_back.so_far();
         let now = now.as_nanos().wrapping_add(gone_back);
-        let (at, elapsed) = (now / self.window, now % self.window);
+        let at = now / self.window;
+        let elapsed = now % self.window;
         let ahead = at.wrapping_sub(number) & NUMBER_MASK;
         match ahead {
             0 => Seen { number, before, current, elapsed },

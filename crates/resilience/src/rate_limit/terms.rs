@@ -110,7 +110,8 @@ impl Terms {
     /// Call it after loading the cell.
     #[inline]
     pub(super) fn moment(&self, newest: &Newest, now: Time) -> u64 {
-        let (so_far, newest) = (self.gone_back.so_far(), newest.0.load(Ordering::Relaxed));
+        let so_far = self.gone_back.so_far();
+        let newest = newest.0.load(Ordering::Relaxed);
         let moment = now.as_nanos().wrapping_add(so_far);
         // Compare in wrapping order.
         let behind = newest.wrapping_sub(moment);
@@ -157,7 +158,8 @@ impl Terms {
         let ahead_max = before.time_of(before.ahead());
         let next = (epoch + 1) & EPOCH_MASK;
         // As many permits as before, however long they take now.
-        let (interval, before_it) = (u128::from(quota.interval << EPOCH_BITS), before.interval().max(1));
+        let interval = u128::from(quota.interval << EPOCH_BITS);
+        let before_it = before.interval().max(1);
         let reach = (u128::from(before.reach()) * interval).div_ceil(before_it.into());
         self.of(next).set(&quota, ahead_max, u64::try_from(reach).unwrap_or(u64::MAX));
         self.epoch.store(next, Ordering::Release);
@@ -168,7 +170,8 @@ impl Terms {
 
 impl Term {
     fn set(&self, quota: &Quota, ahead_max: Duration, reach: u64) {
-        let (ticks, interval) = (quota.ticks << EPOCH_BITS, quota.interval << EPOCH_BITS);
+        let ticks = quota.ticks << EPOCH_BITS;
+        let interval = quota.interval << EPOCH_BITS;
         self.ticks.store(ticks, Ordering::Relaxed);
         self.interval.store(interval, Ordering::Relaxed);
         self.burst.store(quota.burst().into(), Ordering::Relaxed);

@@ -218,7 +218,8 @@ impl RetryBudget {
         let deposits = self.deposits.load(Ordering::Acquire) & LOW;
         let skipped = slice.saturating_sub(latest);
         for slice in slice - skipped.min(FIRST)..=slice {
-            let (start, noted) = (&self.starts[slice as usize % STARTS], (slice & LOW) << 32 | deposits);
+            let start = &self.starts[slice as usize % STARTS];
+            let noted = (slice & LOW) << 32 | deposits;
             let mut seen = start.load(Ordering::Acquire);
             // Stop at a tag that is equal or newer, in wrapping order.
             while skipped > FAR && seen >> 32 != slice & LOW

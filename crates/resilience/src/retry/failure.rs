@@ -71,7 +71,8 @@ impl Failure {
     }
 
     const fn by(cause: Cause, outcome: Outcome) -> Self {
-        let (told, pause) = (Told::Nothing, Duration::ZERO);
+        let told = Told::Nothing;
+        let pause = Duration::ZERO;
         Self { outcome, cause, is_timeout: false, is_for_load: false, told, pause }
     }
 

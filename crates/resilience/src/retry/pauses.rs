@@ -59,7 +59,8 @@ pub(super) enum Pausing {
 
 impl Pausing {
     pub(super) fn new(pauses: Pauses, config: &RetryConfig, rng: Rng) -> Self {
-        let (first, longest) = (config.first_pause, config.longest_pause);
+        let first = config.first_pause;
+        let longest = config.longest_pause;
         let spread = |spread, step| Self::Spread { next: first, step, spread, longest, rng: rng.clone() };
         match pauses {
             Pauses::Doubling => Self::Doubling(Backoff::new(first, longest, config.jitter, rng)),

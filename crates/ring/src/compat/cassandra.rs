@@ -14,7 +14,8 @@ pub fn cassandra_token(key: &[u8]) -> i64 {
     if key.is_empty() {
         return i64::MIN;
     }
-    let (mut h1, mut h2) = (0u64, 0u64);
+    let mut h1 = 0u64;
+    let mut h2 = 0u64;
     let blocks = key.chunks_exact(16);
     let tail = blocks.remainder();
     for block in blocks {

@@ -76,7 +76,8 @@ impl EnvoyRing {
         let lightest = list.iter().map(share).fold(1.0, f64::min);
         let scale = ((lightest * f64::from(size_min)).ceil() / lightest).min(f64::from(size_max));
         check_points(scale.ceil() as u64 + list.len() as u64)?;
-        let (mut made, mut target) = (0.0, 0.0);
+        let mut made = 0.0;
+        let mut target = 0.0;
         let mut points = Vec::with_capacity(scale.ceil() as usize);
         for (at, server) in (0..).zip(&list) {
             target += scale * share(server);

@@ -22,7 +22,8 @@ pub fn guava_jump(hash: u64, buckets: u32) -> u32 {
 /// `(int) (from / (divisor / 2³¹))` as doubles compute it: the inner division is exact, the outer one rounds.
 fn leap(from: u64, divisor: u64) -> u64 {
     let exact = from << 31;
-    let (floor, rest) = (exact / divisor, exact % divisor);
+    let floor = exact / divisor;
+    let rest = exact % divisor;
     // Rounding can reach the next integer only if the fraction is within 2⁻²² of it.
     if divisor - rest > divisor >> 22 || rest == 0 {
         return floor;

@@ -116,7 +116,8 @@ pub fn diff(before: &Ring, after: &Ring) -> Diff {
     let mut moves: Vec<Moved> = Vec::new();
     ranges(before, after, |start, end| {
         // Neither ring has a point in the range before its last hash.
-        let (from, to) = (before.owner_of(end), after.owner_of(end));
+        let from = before.owner_of(end);
+        let to = after.owner_of(end);
         if from == to {
             return;
         }
@@ -159,7 +160,8 @@ pub(crate) fn replica_moves(
 ) -> Vec<ReplicaMove> {
     let mut moves: Vec<ReplicaMove> = Vec::new();
     ranges(before, after, |start, end| {
-        let (old, new) = (old_owners(end), new_owners(end));
+        let old = old_owners(end);
+        let new = new_owners(end);
         if old.len() == new.len() && old.iter().all(|node| new.contains(node)) {
             return;
         }
@@ -175,8 +177,8 @@ pub(crate) fn replica_moves(
 
 /// Visits the ranges between the points of both rings, in order. They cover the whole hash space.
 fn ranges(before: &Ring, after: &Ring, mut visit: impl FnMut(KeyHash, KeyHash)) {
-    let (mut old, mut new) =
-        (before.snapshot.lines.iter().peekable(), after.snapshot.lines.iter().peekable());
+    let mut old = before.snapshot.lines.iter().peekable();
+    let mut new = after.snapshot.lines.iter().peekable();
     let mut start = 0;
     loop {
         let next = |point: Option<&u64>| point.map_or(u64::MAX, |point| point | SLOT);

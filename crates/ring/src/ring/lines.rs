@@ -144,8 +144,8 @@ impl Lines {
     }
 
     fn entry(&self, line: usize, lane: usize) -> Entry {
-        let (first, second) =
-            (&self.halves[Grid::first_half(line)], &self.halves[self.grid.second_half(line)]);
+        let first = &self.halves[Grid::first_half(line)];
+        let second = &self.halves[self.grid.second_half(line)];
         i64::from(first.keys[lane]) << 48
             | i64::from(second.keys[lane] as u16) << 32
             | i64::from(second.slots[lane]) << 16

@@ -104,7 +104,8 @@ struct Settled {
 /// The number of points added or removed.
 fn touched(snapshot: &Snapshot, before: &[Node], after: &[Node]) -> usize {
     let count = |node: &Node| points_number(snapshot.config, *node) as usize;
-    let (mut old, mut new) = (before.iter().peekable(), after.iter().peekable());
+    let mut old = before.iter().peekable();
+    let mut new = after.iter().peekable();
     let mut touched = 0;
     loop {
         touched += match (old.peek(), new.peek()) {

@@ -87,7 +87,8 @@ impl Visited {
                 true
             }
             Self::Many(bits) => {
-                let (word, bit) = (slot as usize / 64, 1 << (slot % 64));
+                let word = slot as usize / 64;
+                let bit = 1 << (slot % 64);
                 let first = bits[word] & bit == 0;
                 bits[word] |= bit;
                 first

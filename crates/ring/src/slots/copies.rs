@@ -97,7 +97,8 @@ impl<'a> LineBuilder<'a> {
             let holders = now.others(slot).chain(former);
             holders.filter(move |holder| *holder != owners[slot] && nodes[*holder as usize].weight > 0)
         };
-        let (mut held, mut owned) = (vec![0u32; nodes.len()], vec![0u32; nodes.len()]);
+        let mut held = vec![0u32; nodes.len()];
+        let mut owned = vec![0u32; nodes.len()];
         for (slot, owner) in owners.iter().enumerate() {
             owned[*owner as usize] += 1;
             holders(slot).for_each(|holder| held[holder as usize] += 1);
@@ -105,7 +106,8 @@ impl<'a> LineBuilder<'a> {
         let Shares { targets, everywhere, full } =
             spread.shares(nodes, &held, &owned, owners.len() as u32, places);
         let mut others = Vec::with_capacity(owners.len() * places);
-        let (mut list, mut kept) = (Vec::with_capacity(places + 2), Vec::with_capacity(places + 2));
+        let mut list = Vec::with_capacity(places + 2);
+        let mut kept = Vec::with_capacity(places + 2);
         for (slot, owner) in owners.iter().enumerate() {
             list.clear();
             list.extend(holders(slot));
@@ -126,7 +128,8 @@ impl<'a> LineBuilder<'a> {
             others.extend(holders(slot).filter(|holder| kept.contains(holder)));
             others.resize(from + places, VACANT);
         }
-        let (surplus, short) = (less(&held, &targets), less(&targets, &held));
+        let surplus = less(&held, &targets);
+        let short = less(&targets, &held);
         let zones = full.into_iter().map(|full| Zone { full, ..Zone::default() }).collect();
         let mut dealer = Self { spread, owners, others, places, targets, surplus, everywhere, short: zones };
         (0u32..).zip(short).for_each(|(node, short)| dealer.lacks(node, short));
@@ -205,7 +208,8 @@ impl<'a> LineBuilder<'a> {
     /// Picks the node with the largest deficit in the zone with the largest deficit, and decrements it. If a position
     /// is given, the node must fit there.
     fn take(&mut self, place: Option<usize>) -> Option<u32> {
-        let (mut tried, mut passed) = (Vec::new(), Vec::new());
+        let mut tried = Vec::new();
+        let mut passed = Vec::new();
         loop {
             let open =
                 (0..self.short.len()).filter(|zone| self.short[*zone].places > 0 && !tried.contains(zone));

@@ -154,7 +154,8 @@ pub(super) fn targets(weights: &[u64], held: &[u32], mut total: u64, room: &[u32
     let share = |at: usize, total: u64| u128::from(weights[at]) * u128::from(total);
     let sum = loop {
         let sum: u128 = open.iter().map(|at| u128::from(weights[*at])).sum();
-        let (all, count) = (total, open.len());
+        let all = total;
+        let count = open.len();
         open.retain(|at| {
             let fits = share(*at, all) <= u128::from(room[*at]) * sum;
             if !fits {

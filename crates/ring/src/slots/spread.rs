@@ -59,12 +59,14 @@ impl Spread {
         let sum = |of: &[u32]| -> Vec<u32> {
             self.live.iter().map(|zone| zone.iter().map(|at| of[*at]).sum()).collect()
         };
-        let (zones_held, zones_owned) = (sum(held), sum(owned));
+        let zones_held = sum(held);
+        let zones_owned = sum(owned);
         let within = |copies: usize| -> Vec<u32> {
             let all = self.live.iter().map(|zone| slots * zone.len().min(copies) as u32);
             all.zip(&zones_owned).map(|(all, owned)| all.saturating_sub(*owned)).collect()
         };
-        let (floor, room) = (within(self.rounds), within(self.rounds + usize::from(self.last > 0)));
+        let floor = within(self.rounds);
+        let room = within(self.rounds + usize::from(self.last > 0));
         let weights =
             |zone: &Vec<usize>| zone.iter().map(|at| u64::from(nodes[*at].weight)).collect::<Vec<_>>();
         let mut open: Vec<u64> = self.live.iter().map(|zone| weights(zone).iter().sum()).collect();
@@ -84,7 +86,8 @@ impl Spread {
                 left -= u64::from(floor[zone]);
             }
         }
-        let (mut all, mut everywhere) = (vec![0; nodes.len()], vec![false; nodes.len()]);
+        let mut all = vec![0; nodes.len()];
+        let mut everywhere = vec![false; nodes.len()];
         for (zone, members) in self.live.iter().enumerate() {
             let of = |all: &[u32]| members.iter().map(|at| all[*at]).collect::<Vec<_>>();
             let rooms: Vec<u32> = of(owned).into_iter().map(|owned| slots - owned).collect();

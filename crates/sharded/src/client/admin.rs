@@ -139,7 +139,8 @@ impl Shared {
             }
             self.administer(Admin::CommitVersion(None)).await.map_err(in_doubt)?;
             // A range that splits meanwhile passes on its old version.
-            let (mut committed, mut outcome) = (BTreeSet::new(), Ok(()));
+            let mut committed = BTreeSet::new();
+            let mut outcome = Ok(());
             loop {
                 let ranges = metadata.groups.iter().filter(|(_, group)| committed.insert(group.id));
                 let ranges = Vec::from_iter(ranges.map(|(range, _)| *range));

@@ -62,7 +62,8 @@ impl Shared {
     fn backup_to(&self, path: PathBuf) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             let id = lock(&self.sessions).1.next_u64();
-            let (failed, target) = (|error| file_error(&path, error), path.clone());
+            let failed = |error| file_error(&path, error);
+            let target = path.clone();
             let create = move || {
                 NewFile::create(&target).and_then(|new| Ok((Writer::new(new.file.try_clone()?, id)?, new)))
             };
@@ -93,7 +94,8 @@ impl Shared {
             check_target(&self.metadata().await?, reader.id, versions.last().copied().unwrap_or(0))?;
             let restore =
                 |starts, is_finished| Admin::Restore(Restore { backup: reader.id, starts, is_finished });
-            let (finish, mut bytes) = (restore(BTreeSet::new(), true), 0);
+            let finish = restore(BTreeSet::new(), true);
+            let mut bytes = 0;
             let batches = Vec::from_iter(starts.split_inclusive(|start| {
                 bytes = if bytes < PAGE_BYTES / 2 { bytes } else { 0 } + start.len() + 16;
                 bytes >= PAGE_BYTES / 2
@@ -130,7 +132,8 @@ impl Shared {
     }
 
     async fn download(&self, node: u64, download: u64, start: &Bytes) -> Result<Part, Error> {
-        let (mut contents, mut pace) = (Vec::new(), Pace::new(PAGE_BYTES, self.nodes.peers.timeout));
+        let mut contents = Vec::new();
+        let mut pace = Pace::new(PAGE_BYTES, self.nodes.peers.timeout);
         let mut answered = Instant::now();
         loop {
             let request =
@@ -150,15 +153,16 @@ impl Shared {
             contents.extend_from_slice(&page.bytes);
             pace.advance();
             if page.is_last {
-                let (keys, application_version) =
-                    (Span { start: start.clone(), end }, page.version.unwrap_or(0));
+                let keys = Span { start: start.clone(), end };
+                let application_version = page.version.unwrap_or(0);
                 return Ok(Part { keys, application_version, contents: contents.into() });
             }
         }
     }
 
     async fn restore_ranges(&self, path: &Path, mut reader: Reader) -> Result<(), Error> {
-        let (id, mut metadata) = (reader.id, self.metadata().await?);
+        let id = reader.id;
+        let mut metadata = self.metadata().await?;
         while metadata.running_restore().is_some() {
             let part;
             (part, reader) = blocking(false, move || (reader.next(), reader)).await;
@@ -192,7 +196,8 @@ impl Shared {
 
     async fn upload(&self, range: PartitionId, digest: u64, part: &Part) -> Result<(), Error> {
         let bytes_max = PAGE_BYTES.min(self.nodes.peers.payload_bytes_max() / 2);
-        let (mut offset, mut pace) = (0, Pace::new(bytes_max, self.nodes.peers.timeout));
+        let mut offset = 0;
+        let mut pace = Pace::new(bytes_max, self.nodes.peers.timeout);
         while offset < part.contents.len() {
             let page = Page::of(&part.contents, digest, Some(part.application_version), offset, pace.bytes);
             let Acted::Imported(length) =

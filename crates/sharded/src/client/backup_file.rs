@@ -72,7 +72,8 @@ impl<R: Read> Reader<R> {
     fn part(&mut self, start: Bytes) -> io::Result<Part> {
         let mut head = self.take_bytes(20)?;
         let application_version = head.get_u32_le();
-        let (end, contents) = (self.take_bytes(head.get_u64_le())?, self.take_bytes(head.get_u64_le())?);
+        let end = self.take_bytes(head.get_u64_le())?;
+        let contents = self.take_bytes(head.get_u64_le())?;
         let expected = self.checksum;
         let stored = self.take_bytes(4)?.get_u32_le();
         let end = Some(end).filter(|end| !end.is_empty());
@@ -83,7 +84,8 @@ impl<R: Read> Reader<R> {
         if stored != expected || !is_in_order {
             return Err(invalid(DAMAGED));
         }
-        (self.checksum, self.start) = (expected, end.clone());
+        self.checksum = expected;
+        self.start = end.clone();
         Ok(Part { keys: Span { start, end }, application_version, contents })
     }
 

@@ -29,7 +29,8 @@ impl Nodes {
     /// Tries each known node once, and then a seed. Each attempt goes to the next node, so one that is cut off cannot keep
     /// the map stale.
     pub(super) async fn call_any<T: DeserializeOwned>(&self, request: &Request) -> Result<T, Error> {
-        let (count, mut failure) = (lock(&self.known).len(), String::new());
+        let count = lock(&self.known).len();
+        let mut failure = String::new();
         for _ in 0..count {
             let Some(node) = self.next() else { break };
             match self.peers.call(node, request).await {
@@ -59,7 +60,8 @@ impl Nodes {
     }
 
     pub(super) fn learn(&self, nodes: &BTreeMap<u64, (String, bool)>) {
-        let (mut known, transport) = (lock(&self.known), &self.peers.transport);
+        let mut known = lock(&self.known);
+        let transport = &self.peers.transport;
         known.retain(|node| {
             *node == transport.local().node || nodes.get(&node.get()).is_some_and(|(_, answers)| *answers)
         });

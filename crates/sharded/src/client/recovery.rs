@@ -138,7 +138,8 @@ impl Shared {
         remedy: Remedy,
         is_stuck: bool,
     ) -> Result<Option<Source>, Error> {
-        let (group, running) = (&metadata.groups[&range], metadata.recoveries.source(range));
+        let group = &metadata.groups[&range];
+        let running = metadata.recoveries.source(range);
         // A node that the cluster still hears may have a later copy.
         let answers = self.ask_replicas(group, |node| metadata.answers(node)).await;
         let states = answers.into_iter().collect::<Result<Vec<_>, _>>()?;
@@ -189,7 +190,8 @@ impl Shared {
         remedy: Remedy,
         states: &[Holder],
     ) -> Result<(), Error> {
-        let (group, is_silent) = (&metadata.groups[&range], |node: u64| !metadata.answers(node));
+        let group = &metadata.groups[&range];
+        let is_silent = |node: u64| !metadata.answers(node);
         let voters =
             self.ask_replicas(group, is_silent).await.into_iter().flatten().filter(|(_, it)| it.votes);
         let leaders = states.iter().filter_map(|(_, it)| it.leader).filter(|node| is_silent(*node));

@@ -176,7 +176,8 @@ impl Status {
         }));
         status.fault_tolerance =
             catalog.map().iter().map(|it| metadata.spare_votes(it)).min().flatten().unwrap_or(0);
-        let (plan, steps) = (Some(catalog.plan().clone()), metadata.steps().cloned().collect());
+        let plan = Some(catalog.plan().clone());
+        let steps = metadata.steps().cloned().collect();
         Self { plan, progress: catalog.progress(), steps, is_idle: catalog.is_idle(), ..status }
     }
 

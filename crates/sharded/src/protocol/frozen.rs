@@ -13,8 +13,9 @@ fn line<T: Serialize + DeserializeOwned>(value: T) -> String {
 
 #[test]
 fn calls_and_answers_are_frozen() {
-    let (key, partition, map) =
-        (|| Bytes::from("k"), PartitionId::new(1), PartitionMap::ranges([1]).unwrap());
+    let key = || Bytes::from("k");
+    let partition = PartitionId::new(1);
+    let map = PartitionMap::ranges([1]).unwrap();
     let target = Target { partition, epoch: 2, forward: true };
     let ticket = Some(Ticket { session: 3, sequence: 4, stamp: 5 });
     let page = || Page { digest: 6, offset: 7, bytes: "p".into(), is_last: true, version: None };

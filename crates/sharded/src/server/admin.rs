@@ -113,7 +113,8 @@ impl Shared {
             page.bytes.truncate(self.config.page_bytes);
         }
         let is_inline = self.config.simulation_seed.is_some();
-        let (is_close, digest) = (matches!(step, RestoreStep::Close), step.digest());
+        let is_close = matches!(step, RestoreStep::Close);
+        let digest = step.digest();
         let check_part = self.shard_type.check_part;
         let work = async move {
             if let RestoreStep::Install(digest) = step {

@@ -47,7 +47,9 @@ async fn coordinate(server: &Arc<Shared>) -> Result<Infallible, BoxError> {
             kind => tracing::info!(step = %event.step, "{kind:?}"),
         }
     });
-    let (executor, monitor, elected) = (executor.start(), Monitor::default(), Instant::now());
+    let executor = executor.start();
+    let monitor = Monitor::default();
+    let elected = Instant::now();
     tokio::select! {
         biased;
         stop = executor.stopped() => Err(format!("the executor stopped: {stop}").into()),
@@ -120,9 +122,11 @@ async fn rebalance(
         monitor.avoid(node, server.config.dead_after);
         return Ok(executor.cancel().await?);
     }
-    let (reports, loads) = (monitor.reports(), monitor.loads());
+    let reports = monitor.reports();
+    let loads = monitor.loads();
     let next = |avoided| plans::next(&view, catalog, &reports, &loads, avoided, &server.config);
-    let (mut plan, none) = (next(&avoided)?, BTreeSet::new());
+    let mut plan = next(&avoided)?;
+    let none = BTreeSet::new();
     // A repair may have no other target.
     if plan.is_empty()
         && !avoided.is_empty()

@@ -49,7 +49,8 @@ impl Shared {
             Ok(false) => return self.elsewhere(&key),
             Err(_) => return Served::Redirect(Redirect::Unavailable),
         }
-        let (id, (sender, part)) = (lock(&self.rng).next_u64(), watch::channel(None));
+        let id = lock(&self.rng).next_u64();
+        let (sender, part) = watch::channel(None);
         let mut downloads = lock(&self.downloads);
         if downloads.0.len() >= DOWNLOADS_MAX {
             return Served::Redirect(Redirect::NotLeader(None));

@@ -143,7 +143,8 @@ impl Shared {
         let group = group.filter(|_| metadata.recoveries.source(target.partition).is_none());
         if let Some(group) = group.filter(|group| metadata.in_place.contains(&group.id)) {
             // The parent's leader has sent the client here, so this node is about to apply the split too.
-            let (mut view, limit) = (self.view.subscribe(), self.config.raft.election_timeout_min);
+            let mut view = self.view.subscribe();
+            let limit = self.config.raft.election_timeout_min;
             let has_started = view.wait_for(|_| self.replica(target.partition, group.id).is_some());
             drop(timeout(limit, has_started).await);
         }

@@ -49,7 +49,8 @@ impl Launcher {
 
     /// Returns the replica's store ID, and whether it has a log.
     pub(super) async fn reserve(&mut self, replica: u64) -> Result<(StoreId, bool), StorageError> {
-        let (node, salt) = (self.node, self.rng.next_u64());
+        let node = self.node;
+        let salt = self.rng.next_u64();
         self.run(move |store| Founding::reserve(store.open(replica), node, salt)).await
     }
 

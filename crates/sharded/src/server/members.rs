@@ -22,7 +22,8 @@ pub(super) async fn maintain(server: &Shared) -> Result<Infallible, BoxError> {
     let mut complete = BTreeMap::new();
     loop {
         sleep(server.config.interval).await;
-        let (view, previous) = (server.view(), std::mem::take(&mut complete));
+        let view = server.view();
+        let previous = std::mem::take(&mut complete);
         let mut rounds = Vec::new();
         for (partition, node) in server.led_replicas() {
             rounds.push(server.tend(&view, partition, node, previous.get(&partition).copied()));
@@ -221,8 +222,8 @@ fn blocking_voters(metadata: &Metadata, id: PartitionId, group: &Group) -> Vec<N
     let receives = metadata.steps().any(|step| {
         matches!(step, Step::Merge { merged: target, .. } | Step::Split { right: target, .. } if target.id() == id)
     });
-    let (nodes, kept) =
-        (group.replicas.keys().copied(), metadata.initial_voters(group.replicas.keys().copied()));
+    let nodes = group.replicas.keys().copied();
+    let kept = metadata.initial_voters(group.replicas.keys().copied());
     nodes.filter(|node| receives && !kept.contains(node)).map(NodeId::new).collect()
 }
 
@@ -236,7 +237,8 @@ fn newcomer(metadata: &Metadata, group: u64, members: &Members) -> Option<Newcom
         }
         _ => return None,
     };
-    let (is_learner, replica) = (is_learner(members, node), *group.replicas.get(&node.get())?);
+    let is_learner = is_learner(members, node);
+    let replica = *group.replicas.get(&node.get())?;
     (is_learner || members.get(node).is_none()).then_some(Newcomer {
         node,
         replica,

@@ -19,7 +19,9 @@ use crate::types::blocking::lock;
 /// Clears [`Shared::obstacle`] once no repair is outstanding. It then stays clear.
 pub(super) async fn await_repairs(server: &Shared) -> Result<Infallible, BoxError> {
     let view = server.view.subscribe().wait_for(|view| server.is_registered(view)).await?.clone();
-    let (config, start, is_new) = (&server.config, Instant::now(), view.nodes[&server.id].is_new);
+    let config = &server.config;
+    let start = Instant::now();
+    let is_new = view.nodes[&server.id].is_new;
     server.may_be_new.store(false, Ordering::Relaxed);
     if is_new {
         // The metadata lists a stopped node as up for about this long.
@@ -54,7 +56,8 @@ async fn outstanding_repair(server: &Shared, asks_nodes: bool) -> Option<String>
 /// A range whose majority is dead or without votes cannot be repaired. Nor does `node` help one that it has already, unless a move
 /// is half done.
 fn may_repair(view: &Metadata, range: &Partition, node: u64) -> bool {
-    let (group, nodes) = (view.groups[&range.id()].id, range.replicas());
+    let group = view.groups[&range.id()].id;
+    let nodes = range.replicas();
     let voters = view.voters(range);
     let members = voters.iter().filter_map(|node| view.nodes.get(node));
     let votes = members.filter(|it| it.health != Health::Dead && !it.without_vote.contains(&group)).count();

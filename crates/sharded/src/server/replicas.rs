@@ -200,7 +200,8 @@ impl<'a> Keeper<'a> {
 
     /// Returns false if the replica waits for its parent to split, or for its group to be replaced.
     async fn start(&mut self, metadata: &Metadata, range: PartitionId, id: u64) -> Result<bool, StartError> {
-        let (server, group) = (self.server, &metadata.groups[&range]);
+        let server = self.server;
+        let group = &metadata.groups[&range];
         let mut config = server.config.of_range(group.id);
         let mut version = server.shard_type.version;
         self.stored.insert(id);

@@ -20,7 +20,8 @@ use crate::types::shard::catch_panic;
 
 pub(super) async fn measure(server: &Shared) -> Result<Infallible, BoxError> {
     // Each range's latest report, with the log index that it describes.
-    let (started, mut latest) = (Instant::now(), BTreeMap::<PartitionId, (Index, Report)>::new());
+    let started = Instant::now();
+    let mut latest = BTreeMap::<PartitionId, (Index, Report)>::new();
     // Since when it has lacked its vote in each group.
     let mut waiting = BTreeMap::new();
     // One trial stands for all merges, because a server can lead thousands of cold ranges.
@@ -28,11 +29,13 @@ pub(super) async fn measure(server: &Shared) -> Result<Infallible, BoxError> {
     loop {
         sleep(server.config.interval).await;
         lock(&server.downloads).expire(server.config.call_timeout.saturating_mul(2));
-        let (view, mut previous) = (server.view(), std::mem::take(&mut latest));
+        let view = server.view();
+        let mut previous = std::mem::take(&mut latest);
         for (id, node) in server.led_replicas() {
             let Some(partition) = view.map().and_then(|map| map.get(id)).cloned() else { continue };
-            let (epoch, applied, detector) =
-                (partition.epoch(), node.status().applied, server.detector.clone());
+            let epoch = partition.epoch();
+            let applied = node.status().applied;
+            let detector = server.detector.clone();
             let old = previous.remove(&id).filter(|(_, report)| report.epoch == epoch);
             let unchanged =
                 old.as_ref().filter(|(index, _)| *index == applied).map(|(_, report)| report.bytes);
@@ -50,8 +53,8 @@ pub(super) async fn measure(server: &Shared) -> Result<Infallible, BoxError> {
             };
             // The detector advises a split once, and the coordinator may be busy.
             let split_at = old.and_then(|(_, report)| report.split_at);
-            let (load, application_version) =
-                (lock(&server.detector).load(id), node.status().application_version);
+            let load = lock(&server.detector).load(id);
+            let application_version = node.status().application_version;
             let activity = Some(Activity { load, application_version });
             let is_disputed = node.status().is_disputed;
             let mut report =
@@ -66,7 +69,8 @@ pub(super) async fn measure(server: &Shared) -> Result<Infallible, BoxError> {
                     if merges_work.is_none() && bytes > 0 {
                         merges_work = server.try_split(id, &node, None).await;
                     }
-                    (report.split_at, report.is_cold) = (None, merges_work != Some(false));
+                    report.split_at = None;
+                    report.is_cold = merges_work != Some(false);
                 }
                 Some(Advice::Unsplittable(key)) => {
                     tracing::info!(range = %id, key = %key.escape_ascii(), "no split helps this hot or large range");

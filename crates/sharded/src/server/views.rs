@@ -69,7 +69,8 @@ async fn follow(server: &Shared, keeper: &mut Keeper<'_>, restores: u64) -> Resu
 }
 
 async fn do_without_majority(server: &Shared, keeper: &mut Keeper<'_>) -> Result<(), BoxError> {
-    let (status, mut view) = (server.metadata.status(), server.view());
+    let status = server.metadata.status();
+    let mut view = server.view();
     let coordinator = *lock(&server.coordinator);
     if status.has_damaged_log && status.availability == Availability::Quarantined {
         // The log is replaced only once each of its groups runs, or is removed.
@@ -101,7 +102,8 @@ pub(super) async fn store_metadata(server: &Shared) -> Result<Infallible, BoxErr
         let map = it.map()?.version();
         Some((map, it.last_id, unready, it.recoveries.ranges.len(), it.restore.is_some()))
     };
-    let (mut view, mut stored) = (server.view.subscribe(), None);
+    let mut view = server.view.subscribe();
+    let mut stored = None;
     loop {
         let current = outline(&view.wait_for(|view| outline(view) != stored).await?.clone());
         match server.metadata.snapshot().await {
@@ -128,7 +130,8 @@ impl Shared {
     }
 
     fn publish(&self, metadata: Arc<Metadata>, is_stale: bool) {
-        let (status, mut events) = (Status { is_stale, ..Status::of(&metadata) }, Vec::new());
+        let status = Status { is_stale, ..Status::of(&metadata) };
+        let mut events = Vec::new();
         #[cfg(feature = "metrics")]
         status.record(self.id);
         self.view.send_replace(metadata);

@@ -94,9 +94,12 @@ impl<S: Shard> Stored for Range<S> {
     }
 
     fn released_snapshot(bytes: &[u8]) -> Result<Self, String> {
-        let (released, mut range) = (S::RELEASED.ok_or(FOREIGN)?, Self::default());
+        let released = S::RELEASED.ok_or(FOREIGN)?;
+        let mut range = Self::default();
         let RangeSnapshot { keys, epoch, data, frozen, imported, .. } = decode(bytes)?;
-        (range.keys, range.epoch, range.imported_entries) = (keys, epoch, imported);
+        range.keys = keys;
+        range.epoch = epoch;
+        range.imported_entries = imported;
         range.contents.state = (released.state)(data);
         frozen.map(released.state).map(|state| range.set_frozen(state)).transpose()?;
         Ok(range)

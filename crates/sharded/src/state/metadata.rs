@@ -227,7 +227,8 @@ impl SerdeStateMachine for Metadata {
             }
             Command::Report { node, replicas } => {
                 let member = self.member(node)?;
-                (member.without_vote, member.voters) = (replicas.without_vote, replicas.voters);
+                member.without_vote = replicas.without_vote;
+                member.voters = replicas.voters;
                 self.version = self.version.max(replicas.version);
             }
             Command::Observe { node, health, silence } => {
@@ -349,7 +350,9 @@ impl Metadata {
 
     fn join(&mut self, node: u64, mut member: Member, replicas: usize) -> Result<(), Rejection> {
         if let Some(old) = self.nodes.get(&node) {
-            (member.state, member.health, member.is_closing) = (old.state, old.health, old.is_closing);
+            member.state = old.state;
+            member.health = old.health;
+            member.is_closing = old.is_closing;
             member.silence = old.silence;
         }
         if member.state == State::Removed {
@@ -378,7 +381,8 @@ impl Metadata {
             .filter(|(id, it)| **id != node && it.stays() && it.health == Health::Up)
             .count();
         let is_needed = others < self.replicas && (self.stays(node) || self.replicas_on(node) > 0);
-        let (replicas, member) = (self.replicas, self.member(node)?);
+        let replicas = self.replicas;
+        let member = self.member(node)?;
         if member.state == State::Active && is_needed {
             return Err(Rejection::TooFewNodes { node, replicas });
         }
@@ -391,7 +395,8 @@ impl Metadata {
         // A drained node leaves the metadata group at once, but an earlier plan may still name it.
         let closed = self.nodes.iter().filter(|(node, member)| member.is_closing && self.is_drained(**node));
         let closed = BTreeSet::from_iter(closed.map(|(node, _)| *node));
-        let (mut previous, placement) = (std::mem::take(&mut self.groups), self.placement());
+        let mut previous = std::mem::take(&mut self.groups);
+        let placement = self.placement();
         self.prune_recoveries(&placement);
         let was_in_place = std::mem::take(&mut self.in_place);
         for (partition, mut nodes) in placement {

@@ -149,8 +149,8 @@ impl<S: Shard> SerdeStateMachine for Range<S> {
 
     fn apply(&mut self, command: Self::Command, context: &ApplyContext) -> Applied {
         let time = context.time().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        (self.contents.time, self.application_version) =
-            (self.contents.time.max(time), context.application_version());
+        self.contents.time = self.contents.time.max(time);
+        self.application_version = context.application_version();
         match command {
             Command::Apply { key, ticket, command } => self.execute(&key, ticket, command),
             Command::Handover(epoch, handover) => Applied::HandedOver(self.hand_over(epoch, handover)),
@@ -319,8 +319,10 @@ impl<S: Shard> Range<S> {
                 return Err(format!("the state does not decode from its own encoding: {error}"));
             }
         }
-        (self.frozen_version, self.offspring) = (Some(self.application_version), None);
-        (self.epoch, self.keys) = (epoch, kept.map(|keys| Span { end: Some(start), ..keys }));
+        self.frozen_version = Some(self.application_version);
+        self.offspring = None;
+        self.epoch = epoch;
+        self.keys = kept.map(|keys| Span { end: Some(start), ..keys });
         Ok(())
     }
 

@@ -137,7 +137,8 @@ impl Config {
 
     pub(crate) fn of_range(&self, group: u64) -> quorate_raft::Config {
         let mut config = self.of_group(group);
-        (config.seed, config.change_timeout) = (None, self.call_timeout / 2);
+        config.seed = None;
+        config.change_timeout = self.call_timeout / 2;
         config.sleep_after = config.sleep_after.or(Some(config.election_timeout_max.saturating_mul(2)));
         // A new replica should get a snapshot, not a long history.
         config.snapshot_after_bytes =
@@ -150,8 +151,8 @@ impl Config {
         let mut config = self.raft.clone().group(self.first_group + group);
         // A caller should get the group's answer, not its own timeout.
         let limit = self.call_timeout - self.call_timeout / 4;
-        (config.proposal_timeout, config.read_timeout) =
-            (config.proposal_timeout.min(limit), config.read_timeout.min(limit));
+        config.proposal_timeout = config.proposal_timeout.min(limit);
+        config.read_timeout = config.read_timeout.min(limit);
         config.snapshot_on_thread &= self.simulation_seed.is_none();
         config
     }

@@ -264,7 +264,8 @@ impl<P: Program> Cluster<P> {
     pub async fn start(&self, node: impl Into<NodeId>) -> Result<(), Violation> {
         let node = node.into();
         let Some(boot) = self.boot(node) else { return Ok(()) };
-        let (life, tasks) = (boot.life, boot.tasks.clone());
+        let life = boot.life;
+        let tasks = boot.tasks.clone();
         self.event(StepKind::Started, node.get());
         self.0.trace.record(|| What::Started { node, life });
         let failed = |detail| Violation::new("a node starts", format!("n{node}: {detail}"));
@@ -277,7 +278,8 @@ impl<P: Program> Cluster<P> {
             })?
             .map_err(failed)?;
         if let Some(slot) = self.0.slots.borrow_mut().get_mut(&node) {
-            (slot.state, slot.tasks) = (State::Up(handle), tasks);
+            slot.state = State::Up(handle);
+            slot.tasks = tasks;
         }
         Ok(())
     }
@@ -311,7 +313,9 @@ impl<P: Program> Cluster<P> {
         let mut rng =
             Rng::from_seed(self.0.seed ^ node.get().wrapping_mul(NODE) ^ (life + 1).wrapping_mul(LIFE));
         let faulty = Arc::new(Faulty::new(Arc::new(self.0.network.join(node)), rng.next_u64()));
-        (slot.state, slot.life, slot.faulty) = (State::Starting, life + 1, Some(Arc::clone(&faulty)));
+        slot.state = State::Starting;
+        slot.life = life + 1;
+        slot.faulty = Some(Arc::clone(&faulty));
         drop(slots);
         self.refresh();
         let transport: Arc<dyn Transport> = Arc::new(Watched::new(faulty, self.0.wires.clone()));
@@ -321,7 +325,9 @@ impl<P: Program> Cluster<P> {
 
     /// Applies the current link faults to the transports.
     pub(super) fn refresh(&self) {
-        let (now, slots, links) = (self.now(), self.0.slots.borrow(), self.0.links.borrow());
+        let now = self.now();
+        let slots = self.0.slots.borrow();
+        let links = self.0.links.borrow();
         for (from, slot) in slots.iter() {
             let Some(faulty) = &slot.faulty else { continue };
             for to in slots.keys().filter(|to| *to != from) {

@@ -37,7 +37,10 @@ impl Links {
 
     /// The faults on the link from one node to another.
     pub(super) fn between(&self, now: Time, from: NodeId, to: NodeId) -> Faults {
-        let (mut out, mut back, mut factor, mut until) = (false, false, 1, now);
+        let mut out = false;
+        let mut back = false;
+        let mut factor = 1;
+        let mut until = now;
         for fault in self.faults.values() {
             match fault {
                 LinkFault::Cut(links) => {

@@ -78,14 +78,16 @@ pub(super) async fn watch<P: Program>(cluster: Cluster<P>) {
         if let Err(violation) = turn(&cluster) {
             return cluster.fail(violation);
         }
-        let (now, next) = (cluster.now(), cluster.0.nemesis.borrow().next());
+        let now = cluster.now();
+        let next = cluster.0.nemesis.borrow().next();
         sleep(next.map_or(TICK, |next| next.since(now).clamp(TICK_MIN, TICK))).await;
     }
 }
 
 fn turn<P: Program>(cluster: &Cluster<P>) -> Result<(), Violation> {
     cluster.check()?;
-    let (now, nemesis) = (cluster.now(), &cluster.0.nemesis);
+    let now = cluster.now();
+    let nemesis = &cluster.0.nemesis;
     loop {
         let Some(event) = nemesis.borrow_mut().due(now) else { break };
         match event {
@@ -111,7 +113,8 @@ fn turn<P: Program>(cluster: &Cluster<P>) -> Result<(), Violation> {
 }
 
 fn inject<P: Program>(cluster: &Cluster<P>, now: Time, kind: StrikeKind) {
-    let (nemesis, prominent) = (&cluster.0.nemesis, cluster.prominent());
+    let nemesis = &cluster.0.nemesis;
+    let prominent = cluster.prominent();
     let running: Vec<_> =
         cluster.running().into_iter().map(|(id, _)| (id, prominent.contains(&id))).collect();
     let injection = nemesis.borrow_mut().scheduler.draw(kind, now, cluster.nodes(), &running);

@@ -107,7 +107,8 @@ impl Wires {
         let Message { protocol, channel, body, .. } = message;
         let hash = digest(kind, *protocol, *channel, body.chunks());
         let mut inner = self.lock();
-        let (at, number) = (inner.now(), inner.messages);
+        let at = inner.now();
+        let number = inner.messages;
         inner.messages += 1;
         inner.log.push(Seen { at, from, to, hash, passage: Passage::Sent { message: number } });
         if let Some(in_flight) = &mut inner.in_flight {
@@ -149,7 +150,8 @@ impl Wires {
     fn arrived(&self, from: NodeId, to: NodeId, kind: Kind, content: &Incoming) -> u64 {
         let hash = digest(kind, content.protocol, content.channel, std::iter::once(&content.body));
         let mut inner = self.lock();
-        let (at, key) = (inner.now(), (from, to, hash));
+        let at = inner.now();
+        let key = (from, to, hash);
         let Inner { in_flight, arrivals, log, .. } = &mut *inner;
         if let Some(in_flight) = in_flight {
             let oldest = in_flight.iter().find(|(_, flight)| flight.key == key);
@@ -225,7 +227,9 @@ impl Transport for Watched {
         if self.has_crashed() {
             return self.inner.call(to, message).await;
         }
-        let (here, protocol, channel) = (self.local().node, message.protocol, message.channel);
+        let here = self.local().node;
+        let protocol = message.protocol;
+        let channel = message.channel;
         let _call = Call(&self.wires, self.wires.sent(here, to, Kind::Call, &message, None));
         let answer = self.inner.call(to, message).await?;
         self.wires.arrived(to, here, Kind::Answer, &incoming(protocol, channel, answer.clone()));
@@ -275,7 +279,8 @@ impl Handler for WatchedHandler {
 
     async fn on_call(&self, from: NodeIdentity, call: Incoming) -> Result<Body, Status> {
         let number = self.wires.arrived(from.node, self.here, Kind::Call, &call);
-        let (protocol, channel) = (call.protocol, call.channel);
+        let protocol = call.protocol;
+        let channel = call.channel;
         let answer = self.inner.on_call(from, call).await?;
         let answer = Message::new(protocol, answer).on_channel(channel);
         self.wires.sent(self.here, from.node, Kind::Answer, &answer, Some(number));

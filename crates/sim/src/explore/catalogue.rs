@@ -220,7 +220,9 @@ where
 
     fn compute(&mut self, place: u32, cause: Cause) -> Effect {
         let local = &self.nodes[place as usize];
-        let (slot, life, now) = (local.slot, local.life, local.now);
+        let slot = local.slot;
+        let life = local.life;
+        let now = local.now;
         match self.act(place, cause) {
             Ok((node, now, life, actions)) => self.settle(slot, life, now, node, actions),
             Err(violation) => {
@@ -235,7 +237,9 @@ where
     /// Applies an input to a copy of the node.
     fn act(&self, place: u32, cause: Cause) -> Result<Acted<N>, Violation> {
         let local = &self.nodes[place as usize];
-        let (mut node, mut now, mut life) = (local.node.clone(), local.now, local.life);
+        let mut node = local.node.clone();
+        let mut now = local.now;
+        let mut life = local.life;
         let actions = self.apply(local.slot, &mut node, &mut now, &mut life, cause)?;
         Ok((node, now, life, actions))
     }
@@ -281,7 +285,8 @@ where
     ) -> Result<(N, Vec<Action<N>>), Violation> {
         let rng = Rng::from_seed(slot as u64 * 1_000 + life);
         let node = self.explorer.ids[slot];
-        let (wall, allowance) = (WallClock::default(), Allowance::default());
+        let wall = WallClock::default();
+        let allowance = Allowance::default();
         let start = Start { node, life, now, previous, rng, wall, allowance };
         let mut node = (self.explorer.start)(start)?;
         let actions = drain(&mut node)?;
@@ -289,7 +294,9 @@ where
     }
 
     fn settle(&mut self, slot: usize, life: u64, now: Time, node: N, actions: Vec<Action<N>>) -> Effect {
-        let (mut parcels, mut crashed, mut violation) = (Vec::new(), false, None);
+        let mut parcels = Vec::new();
+        let mut crashed = false;
+        let mut violation = None;
         for action in actions {
             match action {
                 Action::Send { to, message } => {

@@ -68,7 +68,8 @@ where
     loop {
         let level = std::mem::take(&mut search.next);
         if let Some(watch) = &mut watch {
-            let (depth, states) = (search.explored.depth, search.seen.len() as u64);
+            let depth = search.explored.depth;
+            let states = search.seen.len() as u64;
             watch(&Level { depth, width: level.count, states, steps: search.explored.steps });
         }
         search.expand_level(&level, first)?;
@@ -92,7 +93,8 @@ where
 {
     /// The initial state, in which all nodes have just started.
     fn root(&mut self) -> Result<State, Violation> {
-        let (mut nodes, mut effects) = (Vec::new(), Vec::new());
+        let mut nodes = Vec::new();
+        let mut effects = Vec::new();
         for slot in 0..self.catalogue.explorer.ids.len() {
             let effect = self.catalogue.begin(slot)?;
             nodes.push(self.catalogue.effect_at(effect).node);
@@ -107,8 +109,11 @@ where
 
     fn expand_level(&mut self, level: &Frontier, first: u32) -> Result<(), Box<CounterExample>> {
         let nodes = self.catalogue.explorer.ids.len();
-        let (mut state, mut next, mut steps) = (State::default(), State::default(), Vec::new());
-        let (mut at, mut number) = (0, first);
+        let mut state = State::default();
+        let mut next = State::default();
+        let mut steps = Vec::new();
+        let mut at = 0;
+        let mut number = first;
         while let Some(length) = level.words.get(at) {
             let end = at + 1 + *length as usize;
             state.read(&level.words[at + 1..end], nodes);
@@ -139,7 +144,8 @@ where
     /// The enabled transitions of a state, in a deterministic order.
     fn steps(&mut self, state: &State, is_first: bool, steps: &mut Vec<Choice>) {
         steps.clear();
-        let (explorer, history) = (self.catalogue.explorer, state.history());
+        let explorer = self.catalogue.explorer;
+        let history = state.history();
         let may_crash = state.crashes() < explorer.crashes;
         let choice = |slot, cause, item| Choice { slot, cause, item, crash_after: None };
         for (slot, node) in state.nodes().iter().enumerate() {
@@ -173,7 +179,8 @@ where
     /// Takes a step. Returns false if it changes nothing except consuming its pending item.
     fn take(&mut self, state: &mut State, choice: Choice) -> Result<bool, Violation> {
         let Choice { slot, cause, item, crash_after } = choice;
-        let (before, history) = (state.nodes()[slot], state.history());
+        let before = state.nodes()[slot];
+        let history = state.history();
         let effect = self.catalogue.effect(before, cause);
         if let Some(item) = item {
             let done = self.catalogue.effect_at(effect);
@@ -218,7 +225,8 @@ where
         if let Some(violation) = &done.violation {
             return Err(violation.clone());
         }
-        let (node, crashed) = (done.node, done.crashed);
+        let node = done.node;
+        let crashed = done.crashed;
         let slot = self.catalogue.nodes[node as usize].slot;
         state.set_node(slot, node);
         state.set_history(history);
@@ -232,7 +240,8 @@ where
             let cascade = self.sink(cascade, slot)?;
             return self.take_effect(state, again, None, cascade);
         }
-        let (urgent, life) = (done.urgent.clone(), self.catalogue.nodes[node as usize].life);
+        let urgent = done.urgent.clone();
+        let life = self.catalogue.nodes[node as usize].life;
         for (nth, parcel) in urgent.into_iter().enumerate() {
             let effect = self.catalogue.effect(state.nodes()[slot], Cause::PendingItem(parcel));
             let crashes_here = (crash_after == Some(nth + 1)).then_some(0);
@@ -315,7 +324,9 @@ where
 
     /// Describes a path and replays it for confirmation.
     fn story(&mut self, path: Vec<u16>, violation: Violation) -> Box<CounterExample> {
-        let (mut lines, mut causes, mut steps) = (Vec::new(), Vec::new(), Vec::new());
+        let mut lines = Vec::new();
+        let mut causes = Vec::new();
+        let mut steps = Vec::new();
         if let Ok(mut state) = self.root() {
             for (depth, ordinal) in path.into_iter().enumerate() {
                 self.steps(&state, depth == 0, &mut steps);

@@ -61,7 +61,8 @@ where
         crash_after: Option<usize>,
         cascade: u32,
     ) -> Result<(), Violation> {
-        let (mut crashed, mut urgent) = (false, Vec::new());
+        let mut crashed = false;
+        let mut urgent = Vec::new();
         if let Some(remember) = &self.explorer.remember {
             remember(&mut walk.history, self.explorer.ids[slot], &walk.nodes[slot].0)?;
         }

@@ -103,7 +103,8 @@ impl Failure {
         let letters = self.violation.invariant.chars().take(NAME_MAX);
         let name: String = letters.map(|c| if c.is_ascii_alphanumeric() { c } else { '-' }).collect();
         let mut name = format!("seed-{}-{name}", self.seed);
-        let (picture, log) = (self.picture(), self.shiviz());
+        let picture = self.picture();
+        let log = self.shiviz();
         match File::create_new(folder.join(format!("{name}.svg"))) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
                 let mut hash = Fingerprint::default();

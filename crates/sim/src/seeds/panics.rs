@@ -54,7 +54,8 @@ pub(crate) fn take_first() -> Option<String> {
 #[cfg(feature = "tokio")]
 pub(crate) fn adopt() -> impl Fn() + Send + Sync + 'static {
     install_hook();
-    let (first, is_quiet) = (Arc::default(), IS_QUIET.get());
+    let first = Arc::default();
+    let is_quiet = IS_QUIET.get();
     FIRST.set(Arc::clone(&first));
     move || {
         FIRST.set(Arc::clone(&first));

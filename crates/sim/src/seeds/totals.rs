@@ -35,7 +35,8 @@ impl Totals {
 
     /// Prints the summary, and panics if too many runs were undecided.
     pub(super) fn conclude(&self, runner: &Seeds) {
-        let (start, end) = (runner.range.start, runner.range.end);
+        let start = runner.range.start;
+        let end = runner.range.end;
         let Summary { seeds, events, hash, undecided, undemanding, .. } = self.summary;
         println!("seeds={start}..{end} run={seeds} events={events} hash={hash:016x} undecided={undecided}");
         if undemanding > 0 {

@@ -43,7 +43,8 @@ impl Blame {
     /// Selects about `lines_max` events. `dropped` is the number of records before the first of `records`.
     pub(super) fn excerpt(&self, mut records: Vec<Record>, dropped: u64, lines_max: usize) -> Excerpt {
         let place = |position: u64| position.saturating_sub(dropped).min(records.len() as u64) as usize;
-        let (invoked, returned) = (place(self.invoked.min(self.returned)), place(self.returned));
+        let invoked = place(self.invoked.min(self.returned));
+        let returned = place(self.returned);
         let record = |place: usize, what| Record {
             at: records[..place].last().map_or(Time::ZERO, |last| last.at),
             what,
@@ -54,7 +55,8 @@ impl Blame {
             records.iter().filter(|record| record.has_line()).map(ToString::to_string).collect()
         };
         // A quarter of the lines go before the operation, an eighth after it, and the rest inside.
-        let (mut lines, mut during) = (told(&records[..invoked]), told(&records[invoked..returned]));
+        let mut lines = told(&records[..invoked]);
+        let mut during = told(&records[invoked..returned]);
         let after = records[returned..].iter().filter(|record| record.has_line()).take(lines_max / 8);
         let room = lines_max - lines_max / 8;
         let before = (lines_max / 4).max(room.saturating_sub(during.len()));

@@ -148,7 +148,8 @@ fn stub(canvas: &mut Canvas, layout: &Layout, (message, from, to): (u64, NodeId,
     else {
         return;
     };
-    let (a, b) = (layout.x(*a), layout.x(*b));
+    let a = layout.x(*a);
+    let b = layout.x(*b);
     canvas.line((a, *start), (a + (b - a) * 0.22, start + 5.0), "lost");
 }
 

@@ -112,7 +112,8 @@ impl<N: Node> World<N> {
             self.set_clock(id);
         }
         let clock = self.clocks.entry(id).or_insert_with(Clock::new);
-        let (now, wall) = (clock.read(self.now), clock.wall());
+        let now = clock.read(self.now);
+        let wall = clock.wall();
         let rng = Rng::from_seed(self.seed ^ id.get().wrapping_mul(NODE) ^ life.wrapping_mul(LIFE));
         let allowance = self.allowance.clone();
         let start = Start { node: id, life, now, previous, rng, wall, allowance };

@@ -94,7 +94,8 @@ impl<N: Node> World<N> {
 
     /// Delivers an event, or queues it if the node is paused or has earlier deferred events.
     fn come_due(&mut self, node: NodeId, life: u64, due: Held<N>) -> Result<(), Violation> {
-        let (now, order) = (self.now, self.waited);
+        let now = self.now;
+        let order = self.waited;
         let Some(slot) = self.slots.get_mut(&node).filter(|slot| slot.up && slot.life == life) else {
             return Ok(());
         };
@@ -136,7 +137,8 @@ impl<N: Node> World<N> {
     }
 
     fn deliver(&mut self, mut letter: Letter<N>) -> Result<(), Violation> {
-        let (from, to) = (letter.from, letter.to);
+        let from = letter.from;
+        let to = letter.to;
         if let Some(seed) = letter.damage {
             match N::corrupt(&letter.message, &mut Rng::from_seed(seed)) {
                 Some(damaged) => letter.message = damaged,
@@ -263,7 +265,8 @@ impl<N: Node> World<N> {
     }
 
     fn send(&mut self, from: NodeId, to: NodeId, message: N::Message) {
-        let (sent, number) = (self.now, self.messages);
+        let sent = self.now;
+        let number = self.messages;
         self.messages += 1;
         self.trace.mix(digest::<N>(number, &message));
         let fate = self.network.send(sent, from, to);

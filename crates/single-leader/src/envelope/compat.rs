@@ -110,7 +110,8 @@ fn encode_hello(call: u64, hello: Hello) -> Body {
 
 fn decode_hello(record: Bytes) -> Result<Hello, WireError> {
     let mut reader = Reader::new(record);
-    let (last, acknowledged) = (read_mark(&mut reader)?, read_mark(&mut reader)?);
+    let last = read_mark(&mut reader)?;
+    let acknowledged = read_mark(&mut reader)?;
     let leader = reader.flag("leader")?.then(|| reader.u64().map(NodeId::new)).transpose()?;
     let settings = Settings::read(&mut reader)?;
     let has_extensions = !reader.is_empty() && reader.flag("extensions")?;
@@ -132,7 +133,9 @@ mod tests {
     const LAST: Mark = Mark { index: 5, ..Mark::ZERO };
 
     fn envelope(payload: Payload) -> Envelope {
-        let (history, store, boot) = (StoreId::new(1), StoreId::new(2), BootId::new(3));
+        let history = StoreId::new(1);
+        let store = StoreId::new(2);
+        let boot = BootId::new(3);
         Envelope { history, store, boot, epoch: Epoch::default(), payload }
     }
 
@@ -155,7 +158,8 @@ mod tests {
     proptest! {
         #[test]
         fn payloads_that_share_a_wire_message_stay_distinct(boot in any::<u64>(), call in 0..HANDSHAKE) {
-            let (boot, position) = (BootId::new(boot), Position { last: LAST, witness: None, is_led: false });
+            let boot = BootId::new(boot);
+            let position = Position { last: LAST, witness: None, is_led: false };
             let id = HandshakeId::of(boot);
             let entries = Entries { call, after: LAST, entries: Vec::new(), last: 5, offset: 9, age: u64::MAX, confirmed_call: None };
             for payload in [

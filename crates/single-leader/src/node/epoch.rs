@@ -15,7 +15,8 @@ impl Node {
     /// Starts a new log, with this node as its leader.
     pub(super) fn bootstrap(&mut self) {
         let store = self.cx.store;
-        (self.cx.state.history, self.cx.group.is_unfollowed) = (store, true);
+        self.cx.state.history = store;
+        self.cx.group.is_unfollowed = true;
         self.become_follower(Epoch { number: 1, store }, Some(self.cx.config.node));
         self.election.cancel_timeout();
         self.become_leader();
@@ -26,7 +27,10 @@ impl Node {
         self.writes.abandon(cx, &self.followers);
         self.election.leave_epoch(cx, epoch);
         self.reads.restart();
-        (cx.state.epoch, cx.state.leader, cx.state.has_led, cx.role) = (epoch, leader, false, Role::Follower);
+        cx.state.epoch = epoch;
+        cx.state.leader = leader;
+        cx.state.has_led = false;
+        cx.role = Role::Follower;
         (self.followers, self.transfers, self.records.repairs) = Default::default();
         self.handshakes.new_epoch();
         self.restart.new_epoch(cx);
@@ -46,7 +50,10 @@ impl Node {
 
     pub(super) fn become_leader(&mut self) {
         let cx = &mut self.cx;
-        (cx.role, cx.state.has_led, cx.state.is_trusted, cx.group.restore) = (Role::Leader, true, true, None);
+        cx.role = Role::Leader;
+        cx.state.has_led = true;
+        cx.state.is_trusted = true;
+        cx.group.restore = None;
         self.restart.end_probation(cx);
         cx.write_epoch_state();
         cx.set_sync_state(SyncState::CaughtUp);

@@ -128,7 +128,8 @@ impl Node {
             _ if !cx.is_epoch_durable => return,
             Payload::Handshake(id) => Payload::Hello(id, self.handshakes.hello(cx, to)),
             Payload::Probe { call } => {
-                let (witness, is_led) = (self.restart.witness(cx), self.puller.is_led(cx));
+                let witness = self.restart.witness(cx);
+                let is_led = self.puller.is_led(cx);
                 Payload::Position { call, position: Position { last: cx.log.last(), witness, is_led } }
             }
             _ => return,

@@ -27,8 +27,10 @@ impl Redundancy for Node {
 
     fn spare(&self, working: &BTreeSet<NodeId>) -> Result<usize, String> {
         // During a rolling change, the leader's settings differ from this node's.
-        let (config, settings) = (&self.cx.config, &self.cx.group.settings);
-        let (others, working) = (settings.members.len().saturating_sub(1), working & &settings.members);
+        let config = &self.cx.config;
+        let settings = &self.cx.group.settings;
+        let others = settings.members.len().saturating_sub(1);
+        let working = working & &settings.members;
         let needed = match settings.acknowledge.replicas(others) {
             0 => usize::from(config.exposed_max < u64::MAX),
             // A fresh read needs the followers that confirm the leadership.

@@ -33,7 +33,8 @@ pub(super) struct Rollback {
 
 impl Rollback {
     pub(super) fn new(to: u64, acknowledged: Mark, is_usable: bool, theirs: Option<Base>) -> Self {
-        let (keys, kept) = (BTreeSet::new(), Vec::new());
+        let keys = BTreeSet::new();
+        let kept = Vec::new();
         Self { to, acknowledged, is_usable, theirs, keys, kept, next: to + 1, reading: None }
     }
 
@@ -78,7 +79,8 @@ impl Rollback {
             }
         }
         if self.next == first {
-            (self.next, self.is_usable) = (u64::MAX, false);
+            self.next = u64::MAX;
+            self.is_usable = false;
             cx.event(Event::Damaged { index: first });
         }
     }

@@ -37,7 +37,8 @@ pub(super) struct Staging {
 impl Staging {
     /// Starts to refetch the keys of a rollback, or all records if the source's log must be joined at `base`.
     pub(super) fn begin(cx: &mut Ctx, rollback: Rollback, base: Option<Base>) -> Option<Self> {
-        let (is_full_copy, common) = (base.is_some(), (rollback.to, rollback.acknowledged));
+        let is_full_copy = base.is_some();
+        let common = (rollback.to, rollback.acknowledged);
         let (progress, base) = match base {
             Some(base) => {
                 cx.event(Event::Filling);
@@ -45,7 +46,8 @@ impl Staging {
             }
             None => (SyncState::refetching(rollback.keys), cx.log.base_at(rollback.to)),
         };
-        let (source, log) = (cx.upstream()?, Log::new(base));
+        let source = cx.upstream()?;
+        let log = Log::new(base);
         Some(Self { source, progress, common, is_open: false, log, is_full_copy, written: 0 })
     }
 
@@ -72,7 +74,8 @@ impl Staging {
 
     /// Switches to the source's log. The node's own entries stay if all later ones are still in memory.
     pub(super) fn switch(self, cx: &mut Ctx, followers: &mut Followers, rollback: Rollback) {
-        let (first, last) = (self.log.base().index, self.last().index);
+        let first = self.log.base().index;
+        let last = self.last().index;
         let entries = self.log.recent(first + 1, last, usize::MAX);
         let entries = entries.filter(|_| !self.is_full_copy && rollback.is_usable && first == rollback.to);
         if entries.is_some() {

@@ -118,9 +118,11 @@ impl<R: Read> BackupReader<R> {
 }
 
 fn read_write(reader: &mut Reader) -> Result<Write, WireError> {
-    let (kind, space) = (reader.u8()?, reader.u32()?);
+    let kind = reader.u8()?;
+    let space = reader.u32()?;
     let mut bytes = || reader.length().and_then(|length| reader.bytes(length));
-    let (key, value) = (Key::new(KeyspaceId::new(space), bytes()?), bytes()?);
+    let key = Key::new(KeyspaceId::new(space), bytes()?);
+    let value = bytes()?;
     match (kind, u16::try_from(space)) {
         (RECORD, _) => Ok(Write::Record { key, record: Some(value) }),
         (REMOVAL, _) => Ok(Write::Record { key, record: None }),

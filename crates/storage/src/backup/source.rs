@@ -57,7 +57,8 @@ impl Source {
         path: &Path,
     ) -> Result<(), BackupError> {
         let contents = Contents { style, keyspaces, is_caught_up: Box::new(is_caught_up) };
-        let (source, path) = (self.clone(), path.to_owned());
+        let source = self.clone();
+        let path = path.to_owned();
         let task = tokio::task::spawn_blocking(move || Backup::start(source)?.save(&contents, &path));
         task.await.unwrap_or(Err(BackupError::NotRunning))
     }
@@ -131,7 +132,8 @@ impl Backup {
             Some(hints) => hints.export(&mut |batch| writer.batch(batch).map_err(&failed))?,
             None => true,
         };
-        let (NodeIdentity { cluster, node, .. }, style) = (self.source.local, contents.style);
+        let NodeIdentity { cluster, node, .. } = self.source.local;
+        let style = contents.style;
         if !(was_caught_up && has_all_hints) {
             tracing::warn!(target: LOG_TARGET, %node, was_caught_up, has_all_hints, "the backup {} is incomplete", path.display());
         }

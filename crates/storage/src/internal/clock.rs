@@ -112,7 +112,8 @@ impl StampClock {
         }
         self.doubted = 0;
         self.last = wall.as_u64();
-        (self.reserved, self.reserving) = (self.last, self.last);
+        self.reserved = self.last;
+        self.reserving = self.last;
         self.held_until = now;
         self.is_wanted = true;
         true
@@ -183,7 +184,8 @@ mod tests {
     #[test]
     fn a_restarted_clock_gives_no_stamp_ahead_of_the_wall_clock() {
         let drift = Duration::from_millis(500);
-        let (start, wall) = (Time::from_millis(1), Time::from_millis(1_700_000_000_000));
+        let start = Time::from_millis(1);
+        let wall = Time::from_millis(1_700_000_000_000);
         let mut first = StampClock::new(0, drift);
         first.tell(start, wall);
         assert_eq!(first.reserve_next(start), None, "nobody has asked for a stamp");
@@ -212,7 +214,8 @@ mod tests {
 
     #[test]
     fn a_timestamp_exceeds_all_observed_ones() {
-        let (now, wall) = (Time::from_millis(1), Time::from_millis(1_700_000_000_000));
+        let now = Time::from_millis(1);
+        let wall = Time::from_millis(1_700_000_000_000);
         let mut clock = StampClock::new(0, Duration::from_millis(500));
         clock.tell(now, wall);
         clock.reserved(u64::MAX);

@@ -57,7 +57,8 @@ pub async fn recover<R: Send + 'static>(
         return read();
     }
     spawn_blocking(read).await.unwrap_or_else(|error| {
-        let (doing, reason) = ("recovering its state", error.to_string());
+        let doing = "recovering its state";
+        let reason = error.to_string();
         Err(StorageError::Failed { doing, reason, outcome: Outcome::NotDone })
     })
 }
@@ -69,7 +70,8 @@ pub fn connect<H: Host>(
     inbox: &Inbox<H>,
     decode: impl Fn(NodeId, Bytes) -> Result<<H::Core as Core>::Input, WireError> + Send + Sync + 'static,
 ) -> Result<(Network, StopChecks), StartError> {
-    let (receiver, woken) = (inbox.clone(), inbox.clone());
+    let receiver = inbox.clone();
+    let woken = inbox.clone();
     let stop_checks = StopChecks::new(Arc::clone(&transport), protocol, move || woken.complete(H::timer()));
     let mailbox = stop_checks.mailbox().clone();
     let deliver = move |from: NodeIdentity, message: Incoming| {

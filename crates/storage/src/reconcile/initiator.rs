@@ -205,7 +205,8 @@ impl Initiator {
             self.series.grow(plan.symbols_max as usize);
             peel = Peel::default();
         }
-        let (from, to) = (peel.len() as u32, wanted as u32);
+        let from = peel.len() as u32;
+        let to = wanted as u32;
         self.state = State::Peeling { peel, plan, to };
         self.ask(&Message::Want { from, to })
     }

@@ -39,7 +39,8 @@ impl Lists {
         if self.is_whole || !rises {
             return false;
         }
-        (self.room, self.is_whole) = (room, last);
+        self.room = room;
+        self.is_whole = last;
         self.listed = symbols.last().copied().or(self.listed);
         self.theirs.extend(symbols);
         true
@@ -55,7 +56,8 @@ impl Lists {
         let mut mine = ours.listed(self.ranges, self.compared).peekable();
         while steps.are_left() && !self.waits() {
             steps.take(LISTED);
-            let (own, their) = (mine.peek().copied(), self.theirs.front().copied());
+            let own = mine.peek().copied();
+            let their = self.theirs.front().copied();
             let has_own = own.is_some_and(|own| their.is_none_or(|their| own <= their));
             let has_their = their.is_some_and(|their| own.is_none_or(|own| their <= own));
             match (own, their) {

@@ -58,13 +58,16 @@ impl Responder {
             }
             Message::Hello { symbols, .. } => {
                 let series = Series::kept(ours, symbols as usize);
-                let (symbols, count) = (series.len() as u32, ours.len() as u64);
+                let symbols = series.len() as u32;
+                let count = ours.len() as u64;
                 let marks = Probe::marks(series.cells());
-                (self.series, self.coded_max) = (Some(series), coded_most(count) as usize);
+                self.series = Some(series);
+                self.coded_max = coded_most(count) as usize;
                 Telling::Message(Message::Probe { symbols, count, marks })
             }
             Message::Want { from, to } => {
-                let (from, to) = (from as usize, to as usize);
+                let from = from as usize;
+                let to = to as usize;
                 let series =
                     self.series.as_mut().ok_or(Malformed("symbols requested before the handshake"))?;
                 if to > series.len().max(self.coded_max) {

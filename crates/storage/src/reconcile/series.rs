@@ -43,7 +43,8 @@ impl Series {
 
     /// Starts to recompute this many symbols.
     pub(super) fn grow(&mut self, len: usize) {
-        (self.cells, self.len) = (Arc::default(), len);
+        self.cells = Arc::default();
+        self.len = len;
         self.growing = Some(Growing { cells: Vec::with_capacity(len), after: None });
     }
 

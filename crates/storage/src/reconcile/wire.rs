@@ -115,7 +115,8 @@ impl Message {
                 marks: std::mem::take(&mut rest).to_vec(),
             },
             4 => {
-                let (from, to) = (u32::from_le_bytes(take(&mut rest)?), u32::from_le_bytes(take(&mut rest)?));
+                let from = u32::from_le_bytes(take(&mut rest)?);
+                let to = u32::from_le_bytes(take(&mut rest)?);
                 if from >= to {
                     return Err(Malformed("an empty range of symbols"));
                 }

@@ -123,7 +123,8 @@ impl Storage for MemoryStorage {
                 keys.filter_map(|key| table.records.get_key_value(key))
             })
             .peekable();
-        let (mut records, mut bytes) = (Vec::new(), 0);
+        let mut records = Vec::new();
+        let mut bytes = 0;
         while let Some((key, record)) = rest.peek() {
             bytes += key.as_slice().len() + record.as_slice().len();
             if bytes > bytes_max && !records.is_empty() {

@@ -59,7 +59,9 @@ impl SimulatedStorage {
             let _ = state.durable.write(&batch);
         }
         state.current = state.durable.clone();
-        (state.failed, state.fail_next_write, state.fail_next_sync) = (false, false, false);
+        state.failed = false;
+        state.fail_next_write = false;
+        state.fail_next_sync = false;
     }
 
     /// Simulates a disk replacement: erases all data and sets a new store ID.

@@ -158,7 +158,8 @@ impl Connection {
         let max = self.body_max(config);
         let start = |packet: &Packet| {
             // The peer's limit was unknown while the connection was being made.
-            let (id, len) = (packet.head.call, packet.body.len());
+            let id = packet.head.call;
+            let len = packet.body.len();
             match packet.head.kind {
                 Kind::Request if len > max => {
                     end_call(&mut self.calls, id, Err(CallError::TooLarge { len, max }))

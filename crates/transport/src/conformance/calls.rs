@@ -108,7 +108,8 @@ async fn calls_go_both_ways_at_once(cluster: &mut dyn Cluster) -> Verdict {
     let mut calls = JoinSet::new();
     for mark in 0..load(cluster, 100) {
         let (node, to) = if mark % 2 == 0 { (&one, &two) } else { (&two, &one) };
-        let (node, to) = (node.clone(), to.local().node);
+        let node = node.clone();
+        let to = to.local().node;
         calls.spawn(async move { (mark, answered(&*node, to, Ask::Echo.message(mark, sealed(mark))).await) });
     }
     while let Some(joined) = calls.join_next().await {

@@ -187,7 +187,8 @@ async fn what_was_not_sent_was_not_begun(cluster: &mut dyn Cluster) -> Verdict {
     reach(&*one, to).await;
     let mut calls = JoinSet::new();
     for mark in 1..=100 {
-        let (one, wait) = (one.clone(), after_loss(cluster));
+        let one = one.clone();
+        let wait = after_loss(cluster);
         calls.spawn(
             async move { (mark, timeout(wait, one.call(to, Ask::Wait.message(mark, ""))).await.ok()) },
         );
@@ -210,7 +211,8 @@ async fn what_was_not_sent_was_not_begun(cluster: &mut dyn Cluster) -> Verdict {
 }
 
 async fn the_loss_of_one_peer_ends_no_call_to_another(cluster: &mut dyn Cluster) -> Verdict {
-    let (one, three) = (cluster.node(0), cluster.node(2));
+    let one = cluster.node(0);
+    let three = cluster.node(2);
     let (answerer, mut answering) = Answerer::new();
     let _registered = register(&*three, answerer)?;
     reach(&*one, cluster.node(1).local().node).await;

@@ -163,7 +163,8 @@ fn touches(event: &PeerEvent, of: &NodeIdentity) -> bool {
 
 async fn a_loss_is_told_with_the_boot_that_was_there(cluster: &mut dyn Cluster) -> Verdict {
     let mut watch = Watch::start(cluster).await?;
-    let (one, before) = (cluster.node(0), watch.of);
+    let one = cluster.node(0);
+    let before = watch.of;
     reach(&*one, before.node).await;
     cluster.crash(1).await;
     loop {
@@ -177,7 +178,8 @@ async fn a_loss_is_told_with_the_boot_that_was_there(cluster: &mut dyn Cluster) 
 
 async fn a_return_is_told_with_the_new_boot(cluster: &mut dyn Cluster) -> Verdict {
     let mut watch = Watch::start(cluster).await?;
-    let (one, before) = (cluster.node(0), watch.of);
+    let one = cluster.node(0);
+    let before = watch.of;
     reach(&*one, before.node).await;
     restart_and_reach(cluster).await?;
     let after = *cluster.node(1).local();
@@ -192,7 +194,8 @@ async fn a_return_is_told_with_the_new_boot(cluster: &mut dyn Cluster) -> Verdic
 
 async fn up_is_told_before_down(cluster: &mut dyn Cluster) -> Verdict {
     let mut watch = Watch::start(cluster).await?;
-    let (one, before) = (cluster.node(0), watch.of);
+    let one = cluster.node(0);
+    let before = watch.of;
     reach(&*one, before.node).await;
     // The first incarnation may have connected before the subscription, but later ones cannot have.
     for _ in 0..2 {
@@ -219,7 +222,8 @@ async fn up_is_told_before_down(cluster: &mut dyn Cluster) -> Verdict {
 
 async fn every_listener_is_told(cluster: &mut dyn Cluster) -> Verdict {
     let mut watches = [Watch::start(cluster).await?, Watch::start(cluster).await?];
-    let (one, before) = (cluster.node(0), watches[0].of);
+    let one = cluster.node(0);
+    let before = watches[0].of;
     reach(&*one, before.node).await;
     cluster.crash(1).await;
     for watch in &mut watches {
@@ -230,7 +234,8 @@ async fn every_listener_is_told(cluster: &mut dyn Cluster) -> Verdict {
 
 async fn a_late_listener_is_told_who_is_up(cluster: &mut dyn Cluster) -> Verdict {
     let mut early = Watch::start(cluster).await?;
-    let (one, of) = (cluster.node(0), early.of);
+    let one = cluster.node(0);
+    let of = early.of;
     reach(&*one, of.node).await;
     while early.next().await? != (PeerEvent::Up { peer: of }) {}
     let mut late = Watch::start(cluster).await?;

@@ -61,11 +61,13 @@ async fn every_queue_is_bounded_in_bytes(cluster: &mut dyn Cluster) -> Verdict {
 async fn no_queue_is_bounded_by_count_alone(cluster: &mut dyn Cluster) -> Verdict {
     let (one, two, to) = pair(cluster);
     let three = cluster.node(2);
-    let ((first, _first), (second, _second)) = (Holder::new(), Holder::new());
+    let (first, _first) = Holder::new();
+    let (second, _second) = Holder::new();
     let _registered = (register(&*two, first)?, register(&*three, second)?);
     // An odd length leaves some room under a round limit.
     let large = Bytes::from(vec![5; one.body_max().clamp(64 << 10, 4 << 20) - 4099]);
-    let (len, most) = (large.len(), QUEUE_BYTES_MAX / large.len() + 1);
+    let len = large.len();
+    let most = QUEUE_BYTES_MAX / large.len() + 1;
     for lane in Lane::ALL {
         let (taken, ..) = filled(&one, to, lane, large.clone(), most)?;
         if taken * len <= QUEUE_BYTES_HARMLESS || one.try_send(to, numbered(0, lane)).is_ok() {

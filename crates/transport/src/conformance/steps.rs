@@ -21,7 +21,8 @@ use crate::{CallError, Incoming, Message, NodeIdentity, SendError, Transport};
 
 /// Two nodes of a cluster and the second one's name.
 pub(super) fn pair(cluster: &dyn Cluster) -> (Arc<dyn Transport>, Arc<dyn Transport>, NodeId) {
-    let (one, two) = (cluster.node(0), cluster.node(1));
+    let one = cluster.node(0);
+    let two = cluster.node(1);
     let to = two.local().node;
     (one, two, to)
 }

@@ -111,7 +111,8 @@ impl Faulty {
     ) -> Result<Option<oneshot::Receiver<()>>, CallError> {
         let mut state = self.shared.lock();
         let State { links, epochs, .. } = &mut *state;
-        let (link, epoch) = (links.entry(to).or_insert_with(|| self.shared.link(to)), epochs.of(to));
+        let link = links.entry(to).or_insert_with(|| self.shared.link(to));
+        let epoch = epochs.of(to);
         if !fate.faults.hold() && link.is_idle() {
             return Ok(None);
         }

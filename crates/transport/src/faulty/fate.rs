@@ -34,7 +34,8 @@ impl Fate {
         let duplicated = rng.chance(faults.duplication);
         let held_back = rng.chance(faults.reordering);
         let [corrupted, answer_corrupted] = [0, 1].map(|_| {
-            let (strikes, place) = (rng.chance(faults.corruption), rng.next_u64());
+            let strikes = rng.chance(faults.corruption);
+            let place = rng.next_u64();
             strikes.then_some(place)
         });
         let [delay, answer_delay] = [0, 1].map(|_| faults.delay.saturating_add(rng.duration(jitter.clone())));
@@ -53,8 +54,11 @@ impl Fate {
     }
 
     pub(super) fn item(&self, load: Load, message: &Message, epoch: u64) -> Item {
-        let (lane, len) = (message.lane, message.body.len());
-        let (delay, held_back, entered) = (self.delay, self.held_back, Instant::now());
+        let lane = message.lane;
+        let len = message.body.len();
+        let delay = self.delay;
+        let held_back = self.held_back;
+        let entered = Instant::now();
         Item { load, lane, len, epoch, delay, held_back, entered }
     }
 

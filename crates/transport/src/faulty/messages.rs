@@ -15,7 +15,8 @@ impl Faulty {
         let fate = Fate::draw(&mut state, to, &self.shared);
         let copies = if fate.duplicated { 2 } else { 1 };
         let State { links, epochs, .. } = &mut *state;
-        let (link, epoch) = (links.entry(to).or_insert_with(|| self.shared.link(to)), epochs.of(to));
+        let link = links.entry(to).or_insert_with(|| self.shared.link(to));
+        let epoch = epochs.of(to);
         let straight = !fate.faults.hold() && link.is_idle();
         let full = !straight && !link.has_room(message.lane, message.body.len(), &self.shared.config);
         if full {

@@ -95,7 +95,8 @@ impl Link {
 /// Delivers what is queued, the most urgent lane first, until the link is cut. Calls in progress are dropped
 /// with the task.
 async fn run(link: Arc<Link>, network: std::sync::Weak<Shared>) {
-    let (mut calls, mut letters) = (JoinSet::new(), Vec::new());
+    let mut calls = JoinSet::new();
+    let mut letters = Vec::new();
     loop {
         link.take(&mut letters);
         while !letters.is_empty() {
@@ -137,7 +138,8 @@ fn deliver(link: &Arc<Link>, network: &std::sync::Weak<Shared>, letter: Letter, 
     let Member { registry, identity, .. } = &*link.to;
     let from = link.from.identity;
     let Some(answer) = letter.open(from, registry, link.config.body_max) else { return };
-    let (network, here) = (network.clone(), identity.node);
+    let network = network.clone();
+    let here = identity.node;
     calls.spawn(async move {
         let answered = answer.await;
         // The return path may have been partitioned while the handler ran.

@@ -315,7 +315,8 @@ impl Shared {
 
     /// The node that `from` would meet at an address. A handshake needs both directions.
     pub(super) fn find(&self, from: &Arc<Member>, address: &str) -> Result<NodeId, AddressError> {
-        let (net, node) = (self.lock(), from.identity.node);
+        let net = self.lock();
+        let node = from.identity.node;
         if !net.is_running(from) {
             return Err(AddressError::Closed);
         }

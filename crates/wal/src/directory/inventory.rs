@@ -64,7 +64,8 @@ impl Inventory {
     /// Costs one `fstat` while the directory is unchanged.
     #[expect(clippy::disallowed_methods, reason = "the file system's timestamps follow the real clock")]
     pub(super) fn check(&mut self, directory: &Handle) -> io::Result<()> {
-        let (now, modified) = (Instant::now(), directory.file().metadata()?.modified()?);
+        let now = Instant::now();
+        let modified = directory.file().metadata()?.modified()?;
         let unchanged_since = self.modified.filter(|(known, _)| *known == modified).map(|(_, since)| since);
         let is_complete = self.last_complete.is_none_or(|last| now - last >= COMPLETE_INTERVAL);
         if unchanged_since.is_some() && self.is_settled && !is_complete {
@@ -80,7 +81,8 @@ impl Inventory {
             }
         }
         let since = unchanged_since.unwrap_or(now);
-        (self.modified, self.is_settled) = (Some((modified, since)), now - since >= TIMESTAMP_STEP);
+        self.modified = Some((modified, since));
+        self.is_settled = now - since >= TIMESTAMP_STEP;
         if is_complete {
             self.last_complete = Some(now);
         }

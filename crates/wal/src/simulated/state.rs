@@ -248,7 +248,8 @@ impl State {
 
     pub(super) fn put(&mut self, name: &str, contents: &[u8]) {
         self.next_inode += 1;
-        let (current, durable) = (contents.to_vec(), contents.to_vec());
+        let current = contents.to_vec();
+        let durable = contents.to_vec();
         self.inodes.insert(self.next_inode, Inode { current, durable, pending: Vec::new() });
         self.names.insert(name.to_owned(), self.next_inode);
         self.durable_names.insert(name.to_owned(), self.next_inode);
@@ -260,7 +261,8 @@ impl State {
         let mut place = self.rng.range(0..named.iter().map(|(_, id)| bits(id)).sum::<u64>());
         for (name, id) in named {
             if place < bits(id) {
-                let (name, mask) = (name.clone(), 1 << (place % 8));
+                let name = name.clone();
+                let mask = 1 << (place % 8);
                 let inode = self.inodes.get_mut(id)?;
                 for bytes in [&mut inode.durable, &mut inode.current] {
                     if let Some(byte) = bytes.get_mut((place / 8) as usize) {
@@ -350,7 +352,8 @@ fn keep(rng: &mut Rng, fates: CrashFates, tear: Tear, write: &Write) -> Vec<(usi
         (CrashFates::LoseAll, _) | (CrashFates::Random, 4..6) => return Vec::new(),
         (CrashFates::Random, _) => {}
     }
-    let (mut kept, mut from) = (Vec::new(), 0);
+    let mut kept = Vec::new();
+    let mut from = 0;
     while from < write.bytes.len() {
         let piece = match tear {
             Tear::Sector => SECTOR - (write.offset + from) % SECTOR,

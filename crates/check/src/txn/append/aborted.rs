@@ -11,7 +11,8 @@ use super::{REPORTED_MAX, items};
 /// nothing about the version order.
 pub(super) fn without_aborted(transactions: &[Transaction]) -> (Cow<'_, [Transaction]>, Vec<Anomaly>) {
     let aborted = aborted(transactions);
-    let (mut clean, mut anomalies) = (Cow::Borrowed(transactions), Vec::new());
+    let mut clean = Cow::Borrowed(transactions);
+    let mut anomalies = Vec::new();
     for (id, transaction) in transactions.iter().enumerate().filter(|(_, one)| one.is_committed()) {
         for (place, access) in transaction.accesses.iter().enumerate() {
             let Access::Read { key, value } = access else { continue };

@@ -42,7 +42,8 @@ impl Problem {
         for access in transactions.iter().flat_map(|transaction| &transaction.accesses) {
             keys.number(access.key());
         }
-        let (count, width) = (transactions.len(), if rules.has_snapshots { 2 } else { 1 });
+        let count = transactions.len();
+        let width = if rules.has_snapshots { 2 } else { 1 };
         let mut this = Self {
             width,
             keys: keys.len(),
@@ -64,7 +65,8 @@ impl Problem {
         if rules.hint == Some(Hint::RealTimeWrites) {
             let writers: Vec<usize> = (0..count).filter(|id| !this.writes[*id].is_empty()).collect();
             for (earlier, later) in real_time_pairs(transactions, &writers) {
-                let (earlier, later) = (this.commit(earlier), this.commit(later));
+                let earlier = this.commit(earlier);
+                let later = this.commit(later);
                 this.before[later].push(earlier);
             }
         }
@@ -91,7 +93,8 @@ impl Problem {
     }
 
     fn order(&mut self, earlier: usize, later: usize) {
-        let (commit, start) = (self.commit(earlier), self.start(later));
+        let commit = self.commit(earlier);
+        let start = self.start(later);
         self.before[start].push(commit);
     }
 

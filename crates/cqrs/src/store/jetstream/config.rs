@@ -107,7 +107,8 @@ impl JetStreamConfig {
             max_bytes: self.bytes_max.map_or(-1, |bytes| bytes.try_into().unwrap_or(i64::MAX)),
             ..StreamConfig::new(name, vec![self.subject(kind, ">")])
         };
-        let (source, destination) = (self.subject("events", ">"), self.subject("stored", ">"));
+        let source = self.subject("events", ">");
+        let destination = self.subject("stored", ">");
         let events = StreamConfig {
             discard: "new".to_owned(),
             deny_delete: true,

@@ -72,7 +72,8 @@ impl Limiter {
         commit: &Commit,
         is_sized: bool,
     ) -> Result<Commit, Failure> {
-        let (body, mut headers) = (commit.to_bytes(), HeaderMap::new());
+        let body = commit.to_bytes();
+        let mut headers = HeaderMap::new();
         headers.insert(NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, last.to_string());
         // Clustered servers up to 2.9.20 check the expected sequence only before they replicate a message, so two
         // concurrent appends can both pass. Equal message IDs make the server drop the second of them. They also find

@@ -121,7 +121,8 @@ impl JetStream {
         if first_seq <= from && !has_gaps {
             return Ok(());
         }
-        let (name, lost) = (&self.config.name, last_seq.saturating_sub(messages));
+        let name = &self.config.name;
+        let lost = last_seq.saturating_sub(messages);
         let reason = format!("the JetStream stream {name} has lost {lost} commits; restore it from a backup");
         Err(Error::Corrupt { reason })
     }
@@ -137,7 +138,8 @@ impl JetStream {
 #[async_trait]
 impl Backend for JetStream {
     async fn append(&self, commit: &Commit) -> Result<u64, Error> {
-        let (subject, bytes) = (self.subject(commit.stream()), commit.to_bytes().len());
+        let subject = self.subject(commit.stream());
+        let bytes = commit.to_bytes().len();
         self.check_size(bytes)?;
         // At `max_bytes`, older servers leave their overhead out when they admit a message, and then delete the oldest
         // one to fit it in. So the client checks the size, and makes the append fail if another has come between.
@@ -221,7 +223,8 @@ impl Backend for JetStream {
     }
 
     async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, Error> {
-        let (stream, subject) = (self.config.values_stream(), self.config.subject("values", &escape(key)));
+        let stream = self.config.values_stream();
+        let subject = self.config.subject("values", &escape(key));
         let message = self.api.get(&stream, Select::Last(&subject)).await.map_err(read_error)?;
         Ok(message.map(|message| message.payload.into()))
     }

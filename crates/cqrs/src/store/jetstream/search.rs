@@ -25,11 +25,12 @@ impl Search {
 
     /// Up to `max` positions to ask at. There are none once the first `limit` commits are known.
     pub(super) fn probes(&self, max: usize) -> Vec<u64> {
-        let (mut probes, mut wanted) = (Vec::new(), self.limit as u64);
+        let mut probes = Vec::new();
+        let mut wanted = self.limit as u64;
         for ((_, before), (clear_from, after)) in self.known.values().zip(self.known.values().skip(1)) {
             wanted = wanted.saturating_sub(1);
-            let (start, events) =
-                (before.position() + 1, after.expected_version().saturating_sub(before.version()));
+            let start = before.position() + 1;
+            let events = after.expected_version().saturating_sub(before.version());
             let span = clear_from.saturating_sub(start);
             let missing = events.div_ceil((before.version() - before.expected_version()).max(1)).min(span);
             let count = missing.min(wanted).min((max - probes.len()) as u64);

@@ -103,7 +103,8 @@ impl<D: Disk> Wal<D> {
     }
 
     async fn write(&self, write: Write) -> Result<u64, Error> {
-        let (shared, (reply, result)) = (self.shared.clone(), oneshot::channel());
+        let shared = self.shared.clone();
+        let (reply, result) = oneshot::channel();
         let marker = self.marker.clone();
         let task = self.call(move || {
             shared.queue.lock().unwrap_or_else(PoisonError::into_inner).push((write, reply));

@@ -144,7 +144,8 @@ impl<D: Disk> State<D> {
     fn sync(&mut self) -> Result<(), quorate_wal::Error> {
         self.unsynced = true;
         self.log.commit()?;
-        (self.head, self.unsynced) = (self.index.head(), false);
+        self.head = self.index.head();
+        self.unsynced = false;
         Ok(())
     }
 }

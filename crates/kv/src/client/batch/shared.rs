@@ -63,10 +63,8 @@ impl Batch {
         // Later calls are often alike.
         let mut requests = Vec::with_capacity(BATCH_BYTES_MAX.min((request.len() + 2) * BATCH_CALLS_MAX));
         wire::write_bytes(request, &mut requests);
-        let (stage, signal) = (
-            Stage::Open { client, requests, count: 1 },
-            Signal { needs_poll: true.into(), waiters: Notify::new() },
-        );
+        let stage = Stage::Open { client, requests, count: 1 };
+        let signal = Signal { needs_poll: true.into(), waiters: Notify::new() };
         Self {
             kind,
             runtime: Handle::try_current().ok(),
@@ -150,8 +148,8 @@ impl Batch {
             *stage = Stage::Sending(sending.map(move |result| result.unwrap_or_else(panicked)).boxed());
         }
         let Stage::Sending(sending) = stage else { return };
-        let (_entered, waker) =
-            (self.runtime.as_ref().map(Handle::enter), Waker::from(Arc::clone(&self.signal)));
+        let _entered = self.runtime.as_ref().map(Handle::enter);
+        let waker = Waker::from(Arc::clone(&self.signal));
         if let Poll::Ready(replies) = sending.poll_unpin(&mut Context::from_waker(&waker)) {
             self.finish(stage, replies.map(|replies| replies.items().collect()));
         }

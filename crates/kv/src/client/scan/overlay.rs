@@ -85,7 +85,8 @@ impl Overlay {
             return;
         }
         page.entries.retain(|entry| !self.entries.contains_key(&entry.key));
-        let (mut added, mut bytes) = (0, 0);
+        let mut added = 0;
+        let mut bytes = 0;
         for (key, entry) in &self.entries {
             if page.next.as_ref().is_some_and(|next| key >= next) {
                 break;

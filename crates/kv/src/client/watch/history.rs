@@ -54,7 +54,8 @@ impl Reading {
 
 impl Read {
     pub(super) fn start(self) -> Reading {
-        let ((sender, pages), mut task) = (unbounded_channel(), JoinSet::new());
+        let (sender, pages) = unbounded_channel();
+        let mut task = JoinSet::new();
         task.spawn(self.run(sender));
         Reading { pages, runtime: runtime_id(), is_awaited: false, _task: task }
     }
@@ -74,13 +75,15 @@ impl Read {
     }
 
     async fn next_page(&self) -> Result<Fetched, Error> {
-        let (keys, from) = (self.keys.clone(), self.from.clone());
+        let keys = self.keys.clone();
+        let from = self.from.clone();
         let query = if self.has_previous {
             Query::Replacements { keys, from }
         } else {
             Query::History { keys, from }
         };
-        let (result, log) = (self.kv.query_and_subscribe(query).await, self.kv.client.read_token());
+        let result = self.kv.query_and_subscribe(query).await;
+        let log = self.kv.client.read_token();
         if self.log.partial_cmp(&log).is_none() {
             return Err(Error::Restored);
         }

@@ -63,8 +63,10 @@ impl Blocks {
             let intact = copies.into_iter().enumerate().filter_map(|(copy, header)| Some((copy, header?)));
             let (copy, header) =
                 intact.max_by_key(|(_, header)| sequence(header)).ok_or_else(|| damage.report(BAD_HEADER))?;
-            let (mut fields, mut state) = (&header[MAGIC.len() + 1..], blocks.state());
-            (state.intact_copy, state.length) = (copy, fields.get_u64_le());
+            let mut fields = &header[MAGIC.len() + 1..];
+            let mut state = blocks.state();
+            state.intact_copy = copy;
+            state.length = fields.get_u64_le();
             fields.copy_to_slice(&mut state.header);
             state.copies = [header.clone(), header];
             drop(state);
@@ -88,7 +90,9 @@ impl Blocks {
     /// Rereads about `bytes` of the known pages, and mends checksums and headers. Returns true at the end of a pass.
     pub(super) fn scrub(&self, bytes: usize) -> io::Result<bool> {
         self.check_length()?;
-        let (mut state, mut left, mut block) = (self.state(), bytes.div_ceil(BLOCK).max(1), [0; BLOCK]);
+        let mut state = self.state();
+        let mut left = bytes.div_ceil(BLOCK).max(1);
+        let mut block = [0; BLOCK];
         let State { groups, copies, next_to_scrub, has_bad_page, .. } = &mut *state;
         let first = std::mem::take(next_to_scrub);
         for (&number, group) in groups.range_mut(first / GROUP as u64..) {
@@ -205,7 +209,8 @@ impl StorageBackend for Blocks {
             self.with_group(first, |group| group.is_known[slot(first)..][..run.len() / BLOCK].fill(false))?;
             self.file.write(page_offset(first), &data[run.clone()])?;
             for (page, block) in (first..).zip(data[run].chunks(BLOCK)) {
-                let (new, slot) = (checksum(page, block), slot(page));
+                let new = checksum(page, block);
+                let slot = slot(page);
                 self.with_group(page, |group| {
                     (group.checksums[slot], group.is_known[slot], group.is_dirty) = (new, true, true);
                 })?;
@@ -222,7 +227,8 @@ impl StorageBackend for Blocks {
             self.state().length = length;
             return Ok(());
         }
-        let (mut state, end) = (self.state(), pages(length));
+        let mut state = self.state();
+        let end = pages(length);
         state.length = length;
         state.groups.retain(|number, _| number * (GROUP as u64) < end);
         if let Some(group) = state.groups.get_mut(&(end / GROUP as u64)) {
@@ -268,7 +274,8 @@ fn runs(offset: u64, length: usize) -> io::Result<impl Iterator<Item = (u64, std
     }
     let mut end = 0;
     Ok(std::iter::from_fn(move || {
-        let (start, page) = (end, pages(offset + end as u64));
+        let start = end;
+        let page = pages(offset + end as u64);
         end = length.min(start + (GROUP - slot(page)) * BLOCK);
         (start < end).then_some((page, start..end))
     }))

@@ -73,8 +73,8 @@ impl Files {
 
     /// The name for a backup of the state at `index`. Fails at the limit, which bad memory or a bug reaches.
     pub(super) fn name_for_diverged(&self, index: u64) -> io::Result<PathBuf> {
-        let (name, prefix) =
-            (beside(&self.path, &format!("{DIVERGED}{index}")), beside(&self.path, DIVERGED));
+        let name = beside(&self.path, &format!("{DIVERGED}{index}"));
+        let prefix = beside(&self.path, DIVERGED);
         let mut others = 0;
         for entry in fs::read_dir(self.path.with_file_name(""))? {
             let other = entry?.path();

@@ -36,7 +36,8 @@ pub(super) fn decode(block: &Bytes) -> io::Result<Vec<(RowKey, Bytes)>> {
 /// Looks a value up by binary search.
 pub(super) fn find<'a>(block: &'a [u8], key: &[u8]) -> io::Result<Option<&'a [u8]>> {
     let count = number(block, 0)?;
-    let (mut low, mut high) = (0, count);
+    let mut low = 0;
+    let mut high = count;
     while low < high {
         let middle = low + (high - low) / 2;
         let (other, value) = row(block, middle, count)?;

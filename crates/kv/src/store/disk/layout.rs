@@ -69,7 +69,9 @@ impl Redb {
     /// Reads about `bytes` of the rows as a restart would, and returns the next key. No write may be in progress.
     pub(super) fn reread(&self, start: &[u8], bytes: usize) -> io::Result<Option<Bytes>> {
         let copy = Self::open_copy(self.blocks.clone(), false, None, &self.damage)?;
-        let (view, mut read, mut next) = (copy.head().and_then(|_| copy.view())?, 0, None);
+        let view = copy.head().and_then(|_| copy.view())?;
+        let mut read = 0;
+        let mut next = None;
         for row in view.range(start, END)? {
             let (key, value) = row?;
             if read > bytes {
@@ -110,7 +112,8 @@ impl Redb {
     /// Compares all rows with the digest.
     pub(super) fn verify(&self) -> io::Result<()> {
         self.damage.check()?;
-        let (view, mut digest) = (self.view()?, 0u64);
+        let view = self.view()?;
+        let mut digest = 0u64;
         for row in view.range(&[], END)? {
             digest = digest.wrapping_add(row.map(|(key, value)| rows::hash(&key, &value))?);
         }
@@ -119,7 +122,9 @@ impl Redb {
 
     /// Writes ascending rows to a new file, a buffer at a time. Returns their digest.
     pub(super) fn fill(&self, rows: Rows<'_>) -> io::Result<u64> {
-        let (mut buffer, mut buffered, mut digest) = (Vec::new(), 0, 0u64);
+        let mut buffer = Vec::new();
+        let mut buffered = 0;
+        let mut digest = 0u64;
         let mut rows = rows.peekable();
         while let Some((key, value)) = rows.next().transpose()? {
             digest = digest.wrapping_add(rows::hash(&key, &value));
@@ -135,7 +140,8 @@ impl Redb {
 
     pub(super) fn write(&self, buffer: &Buffer, digest: u64, checkpoint: Option<&[u8]>) -> io::Result<()> {
         self.run(|| {
-            let (mut transaction, mut scratch) = (self.database.begin_write()?, Vec::new());
+            let mut transaction = self.database.begin_write()?;
+            let mut scratch = Vec::new();
             // Otherwise a restart after a crash would read the whole file. It also commits in two phases, as `Blocks` needs.
             transaction.set_quick_repair(true);
             for (table, start, end) in TABLES {
@@ -183,8 +189,11 @@ fn append_history<'a>(
     table: &mut Table<'_>,
     rows: impl Iterator<Item = (&'a RowKey, &'a Bytes)>,
 ) -> Result<(), redb::Error> {
-    let (mut rows, mut block, mut scratch) = (rows.peekable(), Vec::new(), Vec::new());
-    let (mut pending, mut bytes) = (Vec::new(), 0);
+    let mut rows = rows.peekable();
+    let mut block = Vec::new();
+    let mut scratch = Vec::new();
+    let mut pending = Vec::new();
+    let mut bytes = 0;
     while let Some((key, value)) = rows.next() {
         pending.push((key, value));
         bytes += history_block::ROW_BYTES + key.len() + value.len();

@@ -39,8 +39,10 @@ pub struct Summary {
 ///
 /// [`io::ErrorKind::WouldBlock`] if the file is in use. For damage, the error wraps a `StorageError` that `is_corruption`.
 pub fn examine(path: &Path, verify: bool, progress: &mut dyn FnMut(u64)) -> io::Result<Summary> {
-    let (file, (sender, reads)) = (Locked::read_only(path)?, mpsc::channel());
-    let (length, mut read) = (file.len()?, 0);
+    let file = Locked::read_only(path)?;
+    let (sender, reads) = mpsc::channel();
+    let length = file.len()?;
+    let mut read = 0;
     // redb's backend cannot borrow `progress`.
     thread::scope(|scope| {
         let reader = thread::Builder::new().spawn_scoped(scope, || summarize(path, file, verify, sender))?;
@@ -53,12 +55,14 @@ pub fn examine(path: &Path, verify: bool, progress: &mut dyn FnMut(u64)) -> io::
 }
 
 fn summarize(path: &Path, file: Locked, verify: bool, reads: Sender<usize>) -> io::Result<Summary> {
-    let (damage, marker) = (Damage::of(path), files::marker_length(path)?);
+    let damage = Damage::of(path);
+    let marker = files::marker_length(path)?;
     let (format, digest, checkpoint, meta) = match file.format(marker.is_some(), marker > Some(0), &damage)? {
         Format::Empty if marker.is_some() => return Err(damage.report(TRUNCATED)),
         Format::Empty => return Err(invalid("the file is empty")),
         Format::One => {
-            let (old, mut meta) = (Format1::open(Overlay::new(file, Some(reads))?, &damage)?, None);
+            let old = Format1::open(Overlay::new(file, Some(reads))?, &damage)?;
+            let mut meta = None;
             for row in old.rows(if verify { &[] } else { META })? {
                 meta = row.map(|(key, value)| (*key == *META).then_some(value))?.or(meta);
             }

@@ -39,7 +39,8 @@ struct Model {
 impl Model {
     fn new(seed: u64) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let (path, rng) = (directory.path().join("store"), Rng::from_seed(seed));
+        let path = directory.path().join("store");
+        let rng = Rng::from_seed(seed);
         Self { memory: Store::in_memory(), rng, path, _directory: directory }
     }
 
@@ -59,7 +60,9 @@ impl Model {
     }
 
     fn command(&mut self) -> Command {
-        let (key, other, lease) = (self.key(), self.key(), self.memory.0.state.last_lease.into());
+        let key = self.key();
+        let other = self.key();
+        let lease = self.memory.0.state.last_lease.into();
         let longest = if self.rng.index(20) == 0 { 20_000 } else { 600 };
         let value = vec![self.rng.next_u64() as u8; self.rng.index(longest)];
         Command::Txn(match self.rng.index(20) {
@@ -78,7 +81,8 @@ impl Model {
 
     fn apply(&mut self, store: &mut Store, commands: usize) -> io::Result<()> {
         for _ in 0..commands {
-            let (command, now) = (self.command(), self.memory.0.state.now + Duration::from_millis(50));
+            let command = self.command();
+            let now = self.memory.0.state.now + Duration::from_millis(50);
             let context = [ApplyContext::new(1, SystemTime::UNIX_EPOCH, now)];
             let expected = self.memory.apply_with(vec![StoreCommand(command.clone())], &context);
             assert_eq!(store.0.apply(vec![StoreCommand(command)], &context)?[0].0, expected[0].0);
@@ -113,8 +117,8 @@ impl Model {
     /// Replaces the file with what release 0.1.2 leaves after a crash.
     fn write_format_1(&self) {
         let _ = fs::remove_file(&self.path);
-        let (database, mut rest) =
-            (redb::Database::create(&self.path).unwrap(), self.memory.snapshot().slice(11..));
+        let database = redb::Database::create(&self.path).unwrap();
+        let mut rest = self.memory.snapshot().slice(11..);
         let mut transaction = database.begin_write().unwrap();
         transaction.set_quick_repair(true);
         let mut rows = transaction.open_table(compat::ROWS).unwrap();
@@ -251,7 +255,8 @@ fn a_snapshot_does_not_depend_on_the_size_of_its_batches() {
         store.restore(model.memory.snapshot()).unwrap();
         model.apply(&mut store, 60).unwrap();
         for batch_bytes in [1, 5000] {
-            let (tables, mut out) = (&store.0.state.tables, Vec::new());
+            let tables = &store.0.state.tables;
+            let mut out = Vec::new();
             snapshot::write(tables, tables.digest(), snapshot::History::Whole, batch_bytes, &mut out)
                 .unwrap();
             assert!(out == model.memory.snapshot());
@@ -269,7 +274,8 @@ fn examine_reads_both_formats_after_a_crash_and_changes_nothing() {
     fs::write(&model.path, crashed).unwrap();
     for (format, digest) in [(2, model.memory.state_digest()), (1, None)] {
         for verify in [false, true] {
-            let (before, mut read) = (fs::read(&model.path).unwrap(), 0);
+            let before = fs::read(&model.path).unwrap();
+            let mut read = 0;
             let found = examine(&model.path, verify, &mut |bytes| read = bytes).unwrap();
             assert_eq!(
                 (found.format, found.digest, found.usage),
@@ -287,7 +293,8 @@ fn examine_reads_both_formats_after_a_crash_and_changes_nothing() {
 #[test]
 fn the_layout_of_the_file_is_frozen() {
     let model = Model::new(1);
-    let (mut store, put) = (model.open(), |op| Command::Txn(Txn::new().then(op)));
+    let mut store = model.open();
+    let put = |op| Command::Txn(Txn::new().then(op));
     let grant = Command::Grant(Duration::from_secs(1));
     let commands = [grant, put(Op::put("a", "u")), put(Op::put_with_lease("a", "v", 1.into()))];
     store.0.apply(commands.map(StoreCommand).into(), &[ApplyContext::default(); 3]).unwrap();
@@ -302,7 +309,8 @@ fn the_layout_of_the_file_is_frozen() {
     assert!(blocks[0] == blocks[1] && file[4092..4096] == checksum(&file[..4092], 0));
     assert_eq!(blocks[2][4..8], checksum(blocks[4], 1));
 
-    let (database, mut rows) = (raw(&model.path), Vec::new());
+    let database = raw(&model.path);
+    let mut rows = Vec::new();
     let read = database.begin_read().unwrap();
     for name in read.list_tables().unwrap() {
         for (key, value) in read.open_table(table(name.name())).unwrap().iter().unwrap().map(Result::unwrap) {
@@ -328,7 +336,8 @@ fn the_layout_of_the_file_is_frozen() {
 
 #[test]
 fn a_lookup_in_a_block_finds_each_row_without_walking_the_others() {
-    let (keys, mut block) = (Vec::from_iter((0..100).map(|key| Bytes::from(vec![2 * key]))), Vec::new());
+    let keys = Vec::from_iter((0..100).map(|key| Bytes::from(vec![2 * key])));
+    let mut block = Vec::new();
     let rows = Vec::from_iter(keys.iter().map(|key| key[..].into()));
     history_block::encode(&Vec::from_iter(rows.iter().zip(&keys)), &mut block);
     for key in 0..200 {

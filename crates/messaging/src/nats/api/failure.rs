@@ -60,7 +60,8 @@ impl Failure {
 
 impl From<jetstream::Error> for Failure {
     fn from(error: jetstream::Error) -> Self {
-        let (code, text) = (error.error_code(), error.to_string());
+        let code = error.error_code();
+        let text = error.to_string();
         if TRANSIENT.contains(&code) {
             Self::transient(Outcome::NotDone, error)
         } else if code == ErrorCode::STREAM_SEQUENCE_NOT_MATCH

@@ -94,8 +94,10 @@ impl Api {
     where
         F: Future<Output = Result<T>>,
     {
-        let (started, mut outcome) = (Instant::now(), Outcome::NotDone);
-        let (mut patience, mut pause) = (self.request_timeout, PAUSE_MIN);
+        let started = Instant::now();
+        let mut outcome = Outcome::NotDone;
+        let mut patience = self.request_timeout;
+        let mut pause = PAUSE_MIN;
         loop {
             let mut failure = match timeout(patience, attempt()).await {
                 Ok(Ok(answer)) => return Ok(answer),
@@ -151,7 +153,8 @@ impl Api {
             return self.retry_publish(subject, headers, body, retry).await;
         }
         let api = Self::new(self.connection.clone(), self.request_timeout, self.retry_timeout);
-        let (subject, headers) = (subject.to_owned(), headers.clone());
+        let subject = subject.to_owned();
+        let headers = headers.clone();
         let published = in_abortable_task(async move {
             let _turn = api.upload_turn(body.len()).await?;
             api.retry_publish(&subject, &headers, body, retry).await

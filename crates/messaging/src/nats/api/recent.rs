@@ -15,7 +15,8 @@ pub(super) struct Recent(Mutex<BTreeMap<String, Instant>>);
 
 impl Recent {
     pub(super) fn insert(&self, target: &str, life: Duration) {
-        let (mut targets, now) = (self.lock(), Instant::now());
+        let mut targets = self.lock();
+        let now = Instant::now();
         targets.retain(|_, until| *until > now);
         targets.insert(target.to_owned(), now + life);
     }

@@ -33,10 +33,14 @@ impl Outcome {
 
 /// Simulates connections that start one after another and send as much as they may.
 fn shared(link: Link, count: usize, seconds: f64) -> Outcome {
-    let (began, mut rng) = (Instant::now(), Rng::from_seed(7));
+    let began = Instant::now();
+    let mut rng = Rng::from_seed(7);
     let mut paces: Vec<_> = (0..count).map(|_| Pace::new(began)).collect();
-    let (mut taken, mut last) = (vec![0; count], vec![Duration::ZERO; count]);
-    let (mut free, mut beats, mut number) = (Duration::ZERO, Vec::new(), 0);
+    let mut taken = vec![0; count];
+    let mut last = vec![Duration::ZERO; count];
+    let mut free = Duration::ZERO;
+    let mut beats = Vec::new();
+    let mut number = 0;
     // The pending events: a connection's start or pong, or a heartbeat for `None`.
     let mut events = BTreeMap::from([((Duration::ZERO, u64::MAX), None)]);
     events
@@ -72,7 +76,8 @@ fn shared(link: Link, count: usize, seconds: f64) -> Outcome {
 }
 
 const fn link(bytes_per_second: f64, way_us: u64, jitter_us: u64) -> Link {
-    let (way, jitter) = (Duration::from_micros(way_us), Duration::from_micros(jitter_us));
+    let way = Duration::from_micros(way_us);
+    let jitter = Duration::from_micros(jitter_us);
     Link { bytes_per_second, way, jitter }
 }
 
@@ -86,7 +91,8 @@ fn pacing_saturates_any_link_without_filling_its_queue() {
         (link(1.25e6, 1_000, 100), 40),
     ] {
         let outcome = shared(link, 1, 5.0);
-        let (used, p99) = (outcome.used(), outcome.p99());
+        let used = outcome.used();
+        let p99 = outcome.p99();
         println!("{:.1} MB/s, {:?}: {used:.3} used, {p99:?}", link.bytes_per_second / 1e6, link.way);
         assert!(used > 0.9, "{used} of the link is used");
         assert!(p99 < link.way + Duration::from_millis(queue_ms), "heartbeats take {p99:?}");

@@ -18,7 +18,8 @@ impl HintSource for WeakHints {
         write: &mut dyn FnMut(&[Write]) -> Result<(), BackupError>,
     ) -> Result<bool, BackupError> {
         let hints = || self.0.upgrade().map(SharedHints).ok_or(BackupError::NotRunning);
-        let (queued, mut has_all) = (hints()?.indexes(), true);
+        let queued = hints()?.indexes();
+        let mut has_all = true;
         if !hints()?.has_keyspace() {
             return Ok(queued.is_empty());
         }

@@ -45,8 +45,10 @@ impl Introduction {
             (VERSION, size) => size,
             (version, _) => return Err(WireError::Version(version)),
         };
-        let (has_seen_cluster, view) = (reader.flag("cluster")?, reader.u64()?);
-        let (host, zone) = (reader.u64()?, Zone::new(reader.u32()?));
+        let has_seen_cluster = reader.flag("cluster")?;
+        let view = reader.u64()?;
+        let host = reader.u64()?;
+        let zone = Zone::new(reader.u32()?);
         let address = String::from_utf8(read_bytes(&mut reader)?.into()).ok();
         let address =
             address.filter(|it| it.len() <= Addresses::BYTES_MAX).ok_or(WireError::Field("address"))?;

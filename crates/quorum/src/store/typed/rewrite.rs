@@ -45,7 +45,8 @@ macro_rules! rewrite {
             ///
             /// As for [`scan`](Self::scan). The timeout applies to each page.
             pub async fn count_bincode(&self) -> Result<u64, StoreError> {
-                let (mut count, mut next) = (0, Some(Bytes::new()));
+                let mut count = 0;
+                let mut next = Some(Bytes::new());
                 while let Some(from) = next {
                     let page = self.handle.scan(from, PAGE).await?;
                     count += page.entries.iter().filter(|(_, found)| found.has_bincode()).count() as u64;
@@ -73,7 +74,9 @@ macro_rules! rewrite {
                 if !writer.encoding.is_self_describing {
                     return Err(Error::Invalid { field: "rewrite", reason: NOT_SWITCHED }.into());
                 }
-                let (mut count, mut next, mut stuck) = (0, Some(Bytes::new()), None);
+                let mut count = 0;
+                let mut next = Some(Bytes::new());
+                let mut stuck = None;
                 while let Some(from) = next {
                     let page = self.handle.scan(from, PAGE).await?;
                     for (key, found) in page.entries {

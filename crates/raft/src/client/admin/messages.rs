@@ -109,7 +109,8 @@ impl From<Members> for MemberList {
             let is_voter = role == MemberRole::Voter;
             Listed { id: id.get(), address, is_voter, lag, changing, application_version, duplicate }
         };
-        let (leader, nodes) = (leader.map(NodeId::get), nodes.into_iter().map(listed).collect());
+        let leader = leader.map(NodeId::get);
+        let nodes = nodes.into_iter().map(listed).collect();
         Self { version, leader, application_version, nodes }
     }
 }
@@ -120,7 +121,8 @@ impl From<MemberList> for Members {
             let role = if is_voter { MemberRole::Voter } else { MemberRole::Learner };
             Member { id: id.into(), address, role, lag, changing, application_version, duplicate }
         };
-        let (leader, nodes) = (leader.map(NodeId::new), nodes.into_iter().map(member).collect());
+        let leader = leader.map(NodeId::new);
+        let nodes = nodes.into_iter().map(member).collect();
         Self { version, leader, nodes, application_version }
     }
 }

@@ -92,7 +92,9 @@ impl State {
                 self.received.push_back((item.at.index, item.event.clone()));
             }
         }
-        (self.cursor, self.log, self.error) = (self.cursor.max(events.next), log, None);
+        self.cursor = self.cursor.max(events.next);
+        self.log = log;
+        self.error = None;
         self.is_behind = self.bytes >= BYTES_MAX && self.complete_index().is_some();
         self.place.take_if(|_| self.is_behind);
         self.bytes - before

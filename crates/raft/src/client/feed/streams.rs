@@ -101,7 +101,8 @@ impl Streams {
         tokio::task::consume_budget().await;
         match &self.origin {
             Origin::Member(buffer) => {
-                let (keys, wait) = (filter.into_set(), if waits { MEMBER_WAIT } else { Duration::ZERO });
+                let keys = filter.into_set();
+                let wait = if waits { MEMBER_WAIT } else { Duration::ZERO };
                 Ok((buffer.poll(cursor, &keys, wait).await.ok_or(FeedError::Stopped)?, ReadToken::default()))
             }
             Origin::Client(link) => Ok(link.poll(cursor, filter, waits).await?),
@@ -123,7 +124,8 @@ struct Stream {
 impl Stream {
     /// A new queue interrupts a poll that waits. The next poll does not wait, so a series of joins starves no queue.
     async fn run(mut self) -> Option<()> {
-        let (created, mut waits) = (Instant::now(), false);
+        let created = Instant::now();
+        let mut waits = false;
         loop {
             self.queues.append(&mut self.joined);
             self.queues.extend(std::iter::from_fn(|| self.joins.try_recv().ok()));
@@ -132,7 +134,8 @@ impl Stream {
                 continue;
             };
             let result = {
-                let (start, Self { streams, joins, joined, .. }) = (Instant::now(), &mut self);
+                let start = Instant::now();
+                let Self { streams, joins, joined, .. } = &mut self;
                 let interruption = async {
                     while joined.is_empty() || !waits {
                         joined.retain(|queue| queue.strong_count() > 0);
@@ -205,7 +208,8 @@ impl Stream {
     fn split(&mut self, loads: Vec<Load>, next: Cursor, is_repeated: bool) {
         // It belongs to those that hold the others back, or else to those that take more than their share.
         let is_uneven = loads.iter().any(|load| load.cursor > next);
-        let (total, count) = (loads.iter().map(|load| load.bytes).sum::<usize>(), loads.len());
+        let total = loads.iter().map(|load| load.bytes).sum::<usize>();
+        let count = loads.len();
         let (busy, others): (Vec<_>, Vec<_>) = loads
             .into_iter()
             .partition(|load| if is_uneven { load.cursor == next } else { load.bytes * count > total });

@@ -78,7 +78,8 @@ impl Administration {
 }
 
 fn health(node: &AnyNode) -> Result<Bytes, Failure> {
-    let (status, problem) = (node.status(), node.health().err().map(|why| why.to_string()));
+    let status = node.status();
+    let problem = node.health().err().map(|why| why.to_string());
     let is_leader = status.role == RoleKind::Leader;
     encode(&Health {
         problem,

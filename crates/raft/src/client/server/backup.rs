@@ -40,7 +40,8 @@ impl Downloads {
             BackupError::Read(error) => error.into(),
             error => Code::Refused.because(error),
         })?;
-        let (last, status) = (view.last, node.watch());
+        let last = view.last;
+        let status = node.watch();
         let service = node.service();
         tokio::task::spawn_blocking(move || {
             let chunks =

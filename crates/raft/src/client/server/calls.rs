@@ -138,7 +138,8 @@ impl Responder {
 
     /// Members may ask each other questions even if administration is off.
     async fn administer(&self, caller: Caller, request: Bytes) -> Result<Bytes, Failure> {
-        let (node, request) = (&self.node, messages::decode::<AdminRequest>(&request));
+        let node = &self.node;
+        let request = messages::decode::<AdminRequest>(&request);
         let is_question = request.as_ref().is_ok_and(AdminRequest::is_question);
         match &self.administration {
             Some(administration) => administration.run(node, caller, request?).await,

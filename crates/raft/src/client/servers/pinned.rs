@@ -149,10 +149,11 @@ impl Servers {
         let known = strangers.get(&server).filter(|it| it.instance == instance);
         let first_met = known.map_or_else(Instant::now, |it| it.first_met);
         let earlier = strangers.insert(server, Stranger { instance, has_formed, turn, first_met })?;
-        let (has_name, has_lasted) =
-            (self.transport.local().cluster.is_named(), first_met.elapsed() >= REPLACED_AFTER);
+        let has_name = self.transport.local().cluster.is_named();
+        let has_lasted = first_met.elapsed() >= REPLACED_AFTER;
         let theirs = || strangers.values().filter(|it| it.instance == instance);
-        let (is_majority, is_new) = (2 * theirs().count() > named.len(), theirs().any(|it| it.has_formed));
+        let is_majority = 2 * theirs().count() > named.len();
+        let is_new = theirs().any(|it| it.has_formed);
         Some(earlier.turn < turn && (has_lasted || (is_majority && (has_name || is_new))))
     }
 }
@@ -203,7 +204,8 @@ impl AnyNode {
         let is_successor =
             lineage.iter().any(is_known) && lineage.last().is_some_and(|own| !expected.has_left(*own));
         // A mistaken recovery stops itself before it has a leader.
-        let (node, is_unsure) = (self.id(), is_successor && self.status().leader.is_none());
+        let node = self.id();
+        let is_unsure = is_successor && self.status().leader.is_none();
         Err(match self.health() {
             Err(why) if lineage.is_empty() || is_unsure => {
                 Code::Elsewhere.because(format!("node {node}: {why}"))
@@ -257,7 +259,8 @@ mod tests {
         #[test]
         fn envelopes_decode_to_their_own_bytes_unless_they_are_short(mut bytes: Vec<u8>) {
             bytes.get_mut(24).into_iter().for_each(|follows| *follows &= 1);
-            let (request, reply) = (Bytes::from([&[0xff; 8], &bytes[..]].concat()), Bytes::from(bytes));
+            let request = Bytes::from([&[0xff; 8], &bytes[..]].concat());
+            let reply = Bytes::from(bytes);
             let again = unwrap_request(&request).map(|(expected, body)| wrap_request(expected, body).into_bytes());
             prop_assert_eq!(again, (request.len() >= 33).then_some(request));
             let again = unwrap_reply(&reply).map(|(kind, instance, body)| wrap_reply(kind, instance, body).into_bytes());

@@ -68,7 +68,8 @@ pub(super) async fn resolve(
     limit: Duration,
 ) -> (Vec<String>, Option<AddressError>) {
     let answers = timeout(limit, join_all(seeds.iter().map(|seed| transport.resolve_seed(seed)))).await;
-    let (mut addresses, mut failure) = (BTreeSet::new(), None);
+    let mut addresses = BTreeSet::new();
+    let mut failure = None;
     for answer in answers.unwrap_or_default() {
         answer.map_or_else(|error| failure = Some(error), |answer| addresses.extend(answer));
     }
@@ -82,7 +83,8 @@ async fn dial(
     mut failure: Option<AddressError>,
     refusals: &mut Vec<String>,
 ) -> Result<(NodeId, String), AddressError> {
-    let (mut addresses, mut attempts) = (addresses.into_iter(), FuturesUnordered::new());
+    let mut addresses = addresses.into_iter();
+    let mut attempts = FuturesUnordered::new();
     loop {
         attempts.extend(
             addresses

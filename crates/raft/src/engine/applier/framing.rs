@@ -41,7 +41,8 @@ pub(super) fn read_header(snapshot: &mut dyn Read) -> io::Result<Header> {
     if first != MAGIC {
         return Ok(Header { first, ..Header::default() });
     }
-    let (mut length, mut encoded) = ([0; 8], Vec::new());
+    let mut length = [0; 8];
+    let mut encoded = Vec::new();
     snapshot.read_exact(&mut length)?;
     snapshot.take(u64::from_le_bytes(length)).read_to_end(&mut encoded)?;
     let mut ledger = Ledger::decode(&mut Reader::new(encoded.into())).map_err(io::Error::other)?;
@@ -60,7 +61,8 @@ impl Framed<'_> {
     fn begin(&mut self) -> io::Result<()> {
         let Some((ledger, first)) = self.pending.take() else { return Ok(()) };
         if !ledger.is_empty() || first == MAGIC {
-            let (mut header, mut encoded) = (MAGIC.to_vec(), BytesMut::new());
+            let mut header = MAGIC.to_vec();
+            let mut encoded = BytesMut::new();
             ledger.encode(&mut encoded);
             header.put_u64_le(encoded.len() as u64);
             self.out.write_all(&header)?;

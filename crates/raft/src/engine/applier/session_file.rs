@@ -59,7 +59,8 @@ impl SessionFile {
         let mut encoded = BytesMut::new();
         ledger.encode(&mut encoded);
         files.write(&name(index), &encoded)?;
-        (self.repeated, self.file_bytes) = (0, encoded.len());
+        self.repeated = 0;
+        self.file_bytes = encoded.len();
         ledger.rebase(index);
         Ok(true)
     }

@@ -81,7 +81,8 @@ pub(crate) fn counts(state: &mut State, from: NodeId, store: StoreId, standing: 
 
 /// Whether two logs with different instances both began in the same format 1 cluster.
 pub(crate) fn shares_origin(state: &State, from: NodeId, store: StoreId, header: &Header) -> bool {
-    let (ours, theirs) = (state.identity().instance, header.instance);
+    let ours = state.identity().instance;
+    let theirs = header.instance;
     if !ours.into_iter().chain(theirs).all(Instance::is_upgraded) {
         return false;
     }

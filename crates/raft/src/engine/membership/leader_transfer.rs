@@ -98,7 +98,8 @@ impl LeaderTransfer {
         if elapsed >= state.config.election_timeout_min / 2 {
             attempt.draining.clear();
         }
-        let (target, last) = (attempt.target, state.log.last());
+        let target = attempt.target;
+        let last = state.log.last();
         let is_current =
             state.log.commit() == last && leadership.peer(target).is_some_and(|peer| peer.matched == last);
         if is_current && attempt.draining.is_empty() && attempt.ordered_at != Some(last) {

@@ -36,10 +36,13 @@ impl Confirmations {
         boot: BootId,
     ) -> bool {
         let Some(leadership) = state.leadership() else { return false };
-        let (term, at, commit) = (state.term(), state.now, state.log.commit());
+        let term = state.term();
+        let at = state.now;
+        let commit = state.log.commit();
         let is_recent = |time: Time| at.since(time) <= memory(state).saturating_mul(3);
         self.0.retain(|_, request| request.term == term && is_recent(request.at));
-        let (from, previous) = (sender.node, self.0.remove(&sender.node));
+        let from = sender.node;
+        let previous = self.0.remove(&sender.node);
         let is_voting = state.configuration().has_vote(from, sender.store);
         // Groups that share a log must all choose the same node.
         let has_turn = !is_voting || self.0.range(..from).all(|(_, other)| !other.is_voting);

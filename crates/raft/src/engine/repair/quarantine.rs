@@ -43,7 +43,9 @@ impl Quarantine {
         }
         // A nondeterministic state machine diverges again and again.
         self.next_rebuild = state.now + Duration::from_secs((1 << self.rebuilds.min(16)) - 1).min(PAUSE_MAX);
-        (self.rebuilds, self.timeouts, self.no_source_since) = (self.rebuilds.saturating_add(1), 0, None);
+        self.rebuilds = self.rebuilds.saturating_add(1);
+        self.timeouts = 0;
+        self.no_source_since = None;
         self.cause.clone_from(&cause);
         self.enforce(state, applying);
         state.event(Event::Quarantined { cause });
@@ -52,7 +54,8 @@ impl Quarantine {
     pub(super) fn enforce(&mut self, state: &mut State, applying: &mut Applying) {
         self.floor = self.floor.max(applying.dispatched() + 1);
         state.rebuild_from = Some(self.floor);
-        (state.in_quarantine, state.is_rewriting_snapshot) = (true, false);
+        state.in_quarantine = true;
+        state.is_rewriting_snapshot = false;
         state.dissent.clear();
         state.outbox.cancel_restore();
         applying.suspend();

@@ -33,8 +33,11 @@ fn next_peer_to_serve(state: &State, served: Option<NodeId>) -> Option<NodeId> {
 
 /// Sends at most one append. Returns whether another may follow now.
 fn send_append(state: &mut State, to: NodeId) -> bool {
-    let (messages_max, bytes_max) = (state.config.inflight_messages_max, state.config.inflight_bytes_max);
-    let (now, last, before) = (state.now, state.log.last(), state.log.before());
+    let messages_max = state.config.inflight_messages_max;
+    let bytes_max = state.config.inflight_bytes_max;
+    let now = state.now;
+    let last = state.log.last();
+    let before = state.log.before();
     let Some(peer) = peer(state, to) else { return false };
     let is_probe = match &peer.mode {
         Mode::Probe { sent: Some(_) } | Mode::Snapshot(_) => return false,
@@ -44,7 +47,8 @@ fn send_append(state: &mut State, to: NodeId) -> bool {
     };
     let next = peer.next;
     if next <= before.index {
-        (peer.mode, peer.rebuild) = (Mode::Snapshot(Transfer::new(now)), None);
+        peer.mode = Mode::Snapshot(Transfer::new(now));
+        peer.rebuild = None;
         peer.answered();
         snapshot::load_chunk(state, to);
         return false;
@@ -53,14 +57,16 @@ fn send_append(state: &mut State, to: NodeId) -> bool {
         load_entries(state, to, next, last + 1);
         return false;
     };
-    let (has_more, entries) = (next + entries.len() as u64 <= last, entries.cloned().collect());
+    let has_more = next + entries.len() as u64 <= last;
+    let entries = entries.cloned().collect();
     send_entries(state, to, next, entries);
     has_more && !is_probe
 }
 
 /// Asks the storage for entries that are no longer in memory.
 fn load_entries(state: &mut State, to: NodeId, from: Index, end: Index) {
-    let (truncation, max_bytes) = (state.outbox.truncation(), state.config.append_bytes_max);
+    let truncation = state.outbox.truncation();
+    let max_bytes = state.config.append_bytes_max;
     if let Some(peer) = peer(state, to).filter(|peer| !peer.loading) {
         peer.loading = true;
         let purpose = LoadPurpose::Send(to);
@@ -81,7 +87,8 @@ pub(crate) fn entries_loaded(state: &mut State, to: NodeId, request: LoadRequest
 
 fn send_entries(state: &mut State, to: NodeId, next: Index, mut entries: Vec<Entry>) {
     let Some(term) = state.log.term(next - 1) else { return };
-    let (now, commit) = (state.now, state.log.commit());
+    let now = state.now;
+    let commit = state.log.commit();
     let Some(peer) = peer(state, to) else { return };
     if peer.mode != Mode::Replicate && entries.iter().map(Entry::cost).sum::<usize>() > PROBE_BYTES_MAX {
         entries.clear();
@@ -97,7 +104,9 @@ fn send_entries(state: &mut State, to: NodeId, next: Index, mut entries: Vec<Ent
 
 /// Sends the commit index, if no append has carried it and the peer cannot wait for the next.
 fn send_commit(state: &mut State, to: NodeId) {
-    let (now, commit, piggyback) = (state.now, state.log.commit(), state.config.piggyback_commits);
+    let now = state.now;
+    let commit = state.log.commit();
+    let piggyback = state.config.piggyback_commits;
     let Some(peer) = peer(state, to).filter(|peer| !piggyback || now < peer.callers_until) else { return };
     let index = commit.min(peer.matched);
     if index > peer.commit_sent && peer.mode == Mode::Replicate {
@@ -111,7 +120,9 @@ fn send_commit(state: &mut State, to: NodeId) {
 /// Asks whether overdue data has arrived. A timer cannot tell a slow link from a loss, so the question is
 /// an empty message that queues behind the data. Only its answer causes a resend.
 pub(super) fn check_for_loss(state: &mut State, to: NodeId, peer_last: Index) {
-    let (now, timeout, before) = (state.now, state.config.election_timeout_min / 2, state.log.before());
+    let now = state.now;
+    let timeout = state.config.election_timeout_min / 2;
+    let before = state.log.before();
     let Some(peer) = peer(state, to) else { return };
     let (since, timeout) = match &peer.mode {
         Mode::Probe { sent } => (*sent, timeout),

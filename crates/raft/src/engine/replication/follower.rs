@@ -30,7 +30,8 @@ pub(crate) fn append_received(
             }
         }
     }
-    let (matched, own_commit) = (previous.index.saturating_add(entries.len() as u64), state.log.commit());
+    let matched = previous.index.saturating_add(entries.len() as u64);
+    let own_commit = state.log.commit();
     if previous.index < own_commit {
         // Committed entries match the leader's log, so only the later ones are compared.
         if matched <= own_commit {

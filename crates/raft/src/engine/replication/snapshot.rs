@@ -28,8 +28,9 @@ fn transfer(state: &mut State, to: NodeId) -> Option<&mut Transfer> {
 
 /// Starts to send a snapshot from index `floor` on to a quarantined peer, once there is one. A repeated request checks for loss.
 pub(crate) fn rebuild_requested(state: &mut State, to: NodeId, floor: Index) {
-    let (now, timeout, is_ready) =
-        (state.now, state.config.election_timeout_min, state.log.snapshot().index >= floor);
+    let now = state.now;
+    let timeout = state.config.election_timeout_min;
+    let is_ready = state.log.snapshot().index >= floor;
     let Some(peer) = peer(state, to).filter(|peer| is_ready && !peer.receives_snapshot()) else { return };
     let (transfer, is_checking) =
         &mut **peer.rebuild.get_or_insert_with(|| Box::new((Transfer::new(now), false)));
@@ -56,7 +57,8 @@ pub(super) fn load_chunk(state: &mut State, to: NodeId) {
     }
     let Some(transfer) = transfer(state, to) else { return };
     transfer.is_loading = true;
-    let (offset, max_bytes) = (transfer.next, state.config.snapshot_chunk_bytes);
+    let offset = transfer.next;
+    let max_bytes = state.config.snapshot_chunk_bytes;
     if state.attachment.runs_snapshot_tasks() {
         state.outbox.push(Task::Load { to, meta: state.snapshot_meta(), offset, max_bytes });
     } else {
@@ -66,7 +68,8 @@ pub(super) fn load_chunk(state: &mut State, to: NodeId) {
 
 /// Chunks are read one after another, because one ends early at the end of a part.
 pub(crate) fn fill_window(state: &mut State, to: NodeId) {
-    let (messages_max, bytes_max) = (state.config.inflight_messages_max, state.config.inflight_bytes_max);
+    let messages_max = state.config.inflight_messages_max;
+    let bytes_max = state.config.inflight_bytes_max;
     if transfer(state, to).is_some_and(|transfer| transfer.has_room(messages_max, bytes_max)) {
         load_chunk(state, to);
     }
@@ -80,7 +83,8 @@ pub(crate) fn snapshot_window_received(state: &mut State, from: NodeId, bytes: u
 }
 
 pub(crate) fn chunk_loaded(state: &mut State, to: NodeId, Chunk { meta, total, offset, data }: Chunk) {
-    let (now, managed) = (state.now, state.managed);
+    let now = state.now;
+    let managed = state.managed;
     let Some(transfer) = transfer(state, to) else { return };
     transfer.total = total;
     // A newer snapshot may be shorter than the requested offset, so this comes before the offset is compared.
@@ -104,7 +108,9 @@ pub(crate) fn chunk_loaded(state: &mut State, to: NodeId, Chunk { meta, total, o
 
 /// Returns whether the peer has installed the snapshot.
 pub(super) fn answered(state: &mut State, from: NodeId, last: EntryId, progress: SnapshotProgress) -> bool {
-    let (now, timeout, log_last) = (state.now, state.config.election_timeout_max, state.log.last());
+    let now = state.now;
+    let timeout = state.config.election_timeout_max;
+    let log_last = state.log.last();
     let Some(peer) = peer(state, from) else { return false };
     let is_checking = peer.is_checking();
     let Some(transfer) = peer.transfer() else { return false };

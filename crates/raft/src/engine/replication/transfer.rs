@@ -72,9 +72,11 @@ impl Transfer {
             self.window = window.try_into().unwrap_or(u64::MAX);
         }
         self.loss_window = self.loss_window.map(|limit| limit.saturating_add((offset - self.offset) / 32));
-        (self.offset, self.since) = (offset, now);
+        self.offset = offset;
+        self.since = now;
         if offset > self.next {
-            (self.next, self.is_loading) = (offset, false);
+            self.next = offset;
+            self.is_loading = false;
         }
     }
 
@@ -84,7 +86,10 @@ impl Transfer {
             self.loss_window = Some((self.next - self.offset) / 2);
         }
         self.inflight.clear();
-        (self.offset, self.next, self.since) = (offset, offset, now);
-        (self.window, self.is_loading) = (0, false);
+        self.offset = offset;
+        self.next = offset;
+        self.since = now;
+        self.window = 0;
+        self.is_loading = false;
     }
 }

@@ -46,7 +46,9 @@ impl Compaction {
 
     /// A leader's snapshot has replaced the state.
     pub(super) fn installed(&mut self, bytes: u64) {
-        (self.since, self.snapshot_bytes, self.wants_data) = ((0, 0), Some(bytes), false);
+        self.since = (0, 0);
+        self.snapshot_bytes = Some(bytes);
+        self.wants_data = false;
         self.samples.clear();
     }
 
@@ -74,7 +76,8 @@ impl Compaction {
     }
 
     pub(super) fn start_if_due(&mut self, state: &mut State, applying: &Applying) {
-        let ((bytes, entries), config) = (self.since, &state.config);
+        let (bytes, entries) = self.since;
+        let config = &state.config;
         let exceeds = |factor: u64| {
             bytes >= config.snapshot_after_bytes.saturating_mul(factor)
                 || entries >= config.after_entries().saturating_mul(factor)
@@ -153,13 +156,15 @@ impl Compaction {
     pub(super) fn rewrite(&mut self, state: &mut State, applying: &Applying) -> bool {
         let is_idle = self.taking.is_none() && applying.is_restored();
         if is_idle {
-            (self.snapshot_bytes, self.wants_data) = (None, true);
+            self.snapshot_bytes = None;
+            self.wants_data = true;
         }
         is_idle && self.start(state, applying)
     }
 
     pub(super) fn abort(&mut self) {
-        (self.taking, self.wants_data) = (None, false);
+        self.taking = None;
+        self.wants_data = false;
     }
 
     pub(super) fn finish(&mut self, state: &mut State, last: EntryId, data: Bytes, bytes: Option<u64>) {

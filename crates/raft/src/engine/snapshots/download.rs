@@ -176,12 +176,17 @@ impl Incoming {
     fn advance(&mut self, state: &mut State) -> Option<Received> {
         let partial = self.0.as_mut().filter(|partial| !partial.is_storing)?;
         partial.assemble(state.config.snapshot_part_bytes);
-        let (from, download, received) = (partial.from, partial.download, partial.received());
-        let (last, is_complete) = (download.last, received == download.total);
+        let from = partial.from;
+        let download = partial.download;
+        let received = partial.received();
+        let last = download.last;
+        let is_complete = received == download.total;
         let part_bytes = if is_complete { 1 } else { state.config.snapshot_part_bytes };
         if partial.is_streamed && partial.buffer.len() >= part_bytes {
-            let (offset, data) = (partial.stored, std::mem::take(&mut partial.buffer).freeze());
-            (partial.stored, partial.is_storing) = (received, true);
+            let offset = partial.stored;
+            let data = std::mem::take(&mut partial.buffer).freeze();
+            partial.stored = received;
+            partial.is_storing = true;
             state.outbox.push(Task::Store { download, offset, data });
         } else if let Some(partial) = self.0.take_if(|_| is_complete) {
             let Partial { meta, configuration, is_streamed, buffer, .. } = *partial;

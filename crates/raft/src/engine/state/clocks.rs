@@ -50,7 +50,8 @@ impl Clocks {
 
     /// The log has gained a stamp, which cannot be later than `now`.
     pub(super) fn command_appended(&mut self, now: Time) {
-        (self.unstamped, self.counted_to) = (Duration::ZERO, now);
+        self.unstamped = Duration::ZERO;
+        self.counted_to = now;
     }
 
     /// The state machine uses time.

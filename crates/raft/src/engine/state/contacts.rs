@@ -37,9 +37,11 @@ impl Contacts {
     pub(crate) fn heard(&mut self, node: NodeId, store: StoreId, format_1: bool) -> &mut Contact {
         let contact = bounded_entry(&mut self.peers, node);
         if contact.store != store {
-            (contact.hello, contact.profile) = (None, None);
+            contact.hello = None;
+            contact.profile = None;
         }
-        (contact.store, contact.format_1) = (store, format_1);
+        contact.store = store;
+        contact.format_1 = format_1;
         contact
     }
 

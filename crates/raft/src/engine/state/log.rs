@@ -222,15 +222,20 @@ impl LogView {
     /// Drops all entries. The next one follows the snapshot.
     pub(super) fn restart_at_snapshot(&mut self) {
         let index = self.snapshot.index;
-        (self.before, self.last, self.stable, self.tail_bytes) = (self.snapshot, index, index, 0);
-        (self.runs, self.tail) = (VecDeque::new(), VecDeque::new());
+        self.before = self.snapshot;
+        self.last = index;
+        self.stable = index;
+        self.tail_bytes = 0;
+        self.runs = VecDeque::new();
+        self.tail = VecDeque::new();
         self.marks.iter_mut().for_each(|mark| mark.1 = index);
         self.configurations.truncate(1);
     }
 
     /// Starts the log after a leader's snapshot.
     pub(super) fn install(&mut self, last: EntryId, configuration: Configuration) {
-        (self.snapshot, self.commit) = (last, self.commit.max(last.index));
+        self.snapshot = last;
+        self.commit = self.commit.max(last.index);
         if self.contains(last) {
             self.compact(last.index);
         } else {

@@ -61,7 +61,8 @@ impl Survey {
 
     /// Succeeds if a quorum is ready and fully connected. It must include the leader, unless that is this node.
     pub(super) fn result(&self, state: &State) -> Result<(), String> {
-        let (mut ready, mut problems) = (BTreeMap::new(), Vec::new());
+        let mut ready = BTreeMap::new();
+        let mut problems = Vec::new();
         let newest = self.answers.values().flatten().max_by_key(|voter| voter.term);
         for node in other_voters(state) {
             match self.store_of(state, node, newest.map_or(0, |voter| voter.term)) {

@@ -13,7 +13,8 @@ use crate::types::envelope::{Comparison, Control};
 impl Verification {
     pub(crate) fn start(&mut self, state: &State) {
         if state.config.quarantine && state.attachment.has_digest && state.log.last() > 0 {
-            (self.startup, self.is_unconfirmed) = (Startup::Leaderless(state.now), true);
+            self.startup = Startup::Leaderless(state.now);
+            self.is_unconfirmed = true;
         }
     }
 
@@ -37,7 +38,8 @@ impl Verification {
             // Another application version may explain a difference, but only a rebuild is sure to be right.
             let is_contradicted = own.is_some_and(|own| is_unexplained(state, own, agreed));
             self.answered = own.map(|_| (index, is_contradicted));
-            (self.is_unconfirmed, state.is_unmatched) = (own.is_none(), false);
+            self.is_unconfirmed = own.is_none();
+            state.is_unmatched = false;
             self.startup = if own.is_some() { Startup::Done } else { Startup::CatchingUp };
         } else if let (true, Some(leader)) = (self.startup.poll(state, applied), state.leader()) {
             self.send(state, leader, Comparison::Request(self.answered.map_or(0, |(index, _)| index)));
@@ -56,12 +58,14 @@ impl Verification {
             {
                 state.is_unmatched &= from == state.node();
                 state.is_unmatched |= self.is_unconfirmed && message == Comparison::Unmatched(index);
-                (self.startup, state.dirty) = (Startup::Done, true);
+                self.startup = Startup::Done;
+                state.dirty = true;
             }
             Comparison::Agreed(index, digest)
                 if self.is_unconfirmed && self.requested.is_some_and(|(at, _)| at == index) =>
             {
-                (self.startup, state.dirty) = (Startup::Computing(index, digest), true);
+                self.startup = Startup::Computing(index, digest);
+                state.dirty = true;
             }
             Comparison::Running(0) => self.startup.leader_is_comparing(state.now),
             Comparison::Running(index) => {
@@ -103,7 +107,8 @@ impl Verification {
         };
         // Such a digest is from the node's previous process.
         round.digests.retain(|from, digest| *from != node || digest.is_none() || index == round.index);
-        let (mut asked, running) = (state.peers(), Comparison::Running(round.index));
+        let mut asked = state.peers();
+        let running = Comparison::Running(round.index);
         asked.retain(|peer| *peer != node && !round.digests.contains_key(peer));
         asked.into_iter().chain([node]).for_each(|to| self.send(state, to, running));
     }

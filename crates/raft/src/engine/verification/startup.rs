@@ -41,7 +41,8 @@ pub(super) struct Requests {
 impl Startup {
     /// Returns whether to ask the leader now. `applied` is `None` while the log catches up.
     pub(super) fn poll(&mut self, state: &State, applied: Option<Index>) -> bool {
-        let (now, current) = (state.now, state.configuration());
+        let now = state.now;
+        let current = state.configuration();
         *self = match (*self, state.leader(), applied) {
             (Self::Computing(..), ..) | (Self::Leaderless(_), None, _) => *self,
             (_, None, _) => Self::Leaderless(now),
@@ -75,7 +76,8 @@ impl Startup {
 
     pub(super) fn leader_is_comparing(&mut self, now: Time) {
         if let Self::Asking(requests) = self {
-            (requests.heard, requests.reports) = (now, 0);
+            requests.heard = now;
+            requests.reports = 0;
         }
     }
 

@@ -189,7 +189,8 @@ impl Worker {
     }
 
     async fn scrub(&mut self, mut applier: Box<AnyApplier>) -> Result<Box<AnyApplier>, StopReason> {
-        let (checked, mut has_ended) = (guarded(|| self.policy.contain(applier.check_damage()))?, None);
+        let checked = guarded(|| self.policy.contain(applier.check_damage()))?;
+        let mut has_ended = None;
         if self.unless_damaged(checked).is_some()
             && self.scrub.as_ref().is_some_and(|scrub| scrub.is_in_pass())
         {
@@ -216,7 +217,8 @@ impl Worker {
         mut applier: Box<AnyApplier>,
         job: Job,
     ) -> Result<Box<AnyApplier>, StopReason> {
-        let (inbox, none) = (self.inbox.clone(), &mut Vec::new());
+        let inbox = self.inbox.clone();
+        let none = &mut Vec::new();
         Ok(match job {
             Job::Apply(..) => applier,
             Job::Scrub => self.scrub(applier).await?,
@@ -335,7 +337,8 @@ impl Worker {
                     self.backlog.clear();
                     return Ok(applier);
                 };
-                let (findings, snapshots) = (Arc::clone(&self.findings), self.snapshots.clone());
+                let findings = Arc::clone(&self.findings);
+                let snapshots = self.snapshots.clone();
                 let restore =
                     move |applier: &mut AnyApplier| findings.restore(applier, snapshot?, &snapshots);
                 let (applier, restored) = self.aside(applier, none, restore).await?;
@@ -362,7 +365,8 @@ impl Worker {
 
     fn spawn_writer(&mut self, write: impl FnOnce() -> Result<(), ApplyError> + Send + 'static) {
         while self.writers.try_join_next().is_some() {}
-        let (inbox, policy) = (self.inbox.clone(), self.policy);
+        let inbox = self.inbox.clone();
+        let policy = self.policy;
         let write = move || match guarded(|| policy.contain(write())) {
             Ok(Ok(())) => {}
             Ok(Err(cause)) => inbox.complete(Damage::State(cause).into()),

@@ -94,8 +94,8 @@ impl Disk {
             _ if self.is_suspended => {}
             DiskJob::Write(write, reply) => {
                 if is_staged { storage.stage(&write) } else { storage.write(&write) }?;
-                (self.unsynced, self.acknowledgement) =
-                    (Some(write.id), reply.or(self.acknowledgement.take()));
+                self.unsynced = Some(write.id);
+                self.acknowledgement = reply.or(self.acknowledgement.take());
             }
             DiskJob::Load(request) => {
                 let entries = storage.entries(request.from, request.to, request.max_bytes)?;
@@ -108,7 +108,9 @@ impl Disk {
     }
 
     fn suspend(&mut self) {
-        (self.is_suspended, self.unsynced, self.acknowledgement) = (true, None, None);
+        self.is_suspended = true;
+        self.unsynced = None;
+        self.acknowledgement = None;
         self.snapshots.forget();
     }
 
@@ -173,7 +175,8 @@ fn merged(jobs: impl Iterator<Item = DiskJob>) -> impl Iterator<Item = DiskJob> 
             {
                 bytes += cost(&next);
                 write.entries.extend(next.entries);
-                (write.id, *reply) = (next.id, newer.or(reply.take()));
+                write.id = next.id;
+                *reply = newer.or(reply.take());
             }
         }
         Some(job)

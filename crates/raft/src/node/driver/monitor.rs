@@ -53,10 +53,11 @@ impl Drop for Monitor {
 
 /// Returns the failure that stops the nodes.
 async fn run(check: &HealthCheck, scrub_interval: Option<Duration>) -> StorageError {
-    let (pause, mut until_check) =
-        (if check.maintenance.is_some() { TICK } else { CHECK_INTERVAL }, Duration::ZERO);
+    let pause = if check.maintenance.is_some() { TICK } else { CHECK_INTERVAL };
+    let mut until_check = Duration::ZERO;
     loop {
-        let (check, is_due) = (check.clone(), until_check.is_zero());
+        let check = check.clone();
+        let is_due = until_check.is_zero();
         until_check = if is_due { CHECK_INTERVAL } else { until_check }.saturating_sub(pause);
         let work = move || tick(&check, scrub_interval, is_due);
         match if simulation::is_active() { Ok(work()) } else { spawn_blocking(work).await } {

@@ -169,7 +169,8 @@ impl Observer {
     }
 
     fn log_members(&self, members: &Members) {
-        let (node, configured) = (self.node, &self.initial_members);
+        let node = self.node;
+        let configured = &self.initial_members;
         let voters: Vec<_> = members.voters().collect();
         info!(%node, version = members.version, ?voters, members = members.nodes.len(), "membership committed");
         let differs = voters.iter().any(|voter| !configured.contains(voter))

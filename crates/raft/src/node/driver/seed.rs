@@ -111,7 +111,8 @@ impl Seeding {
         driver: Arc<Driver<RaftHost>>,
         links: &TransportLinks,
     ) -> Option<Self> {
-        let (seed, transport) = (config.seed.clone()?, Arc::clone(links.transport()));
+        let seed = config.seed.clone()?;
+        let transport = Arc::clone(links.transport());
         let own = Introduction {
             size: seed.size as u8,
             voters: seed.autopilot.map(|_| seed.voters() as u8),
@@ -131,7 +132,8 @@ impl Seeding {
             transport,
             shared: shared.clone(),
         };
-        let (links, answering) = (links.clone(), shared.clone());
+        let links = links.clone();
+        let answering = shared.clone();
         let task = tokio::spawn(async move {
             let Some(first) = task.overview().await else { return };
             // Only now, so that a node with a log never says that it is empty.
@@ -216,7 +218,8 @@ impl Task {
             }
         };
         let board = &mut *self.shared.lock();
-        (board.own.instance, board.own.has_seen_cluster) = (overview.instance, overview.has_seen_cluster);
+        board.own.instance = overview.instance;
+        board.own.has_seen_cluster = overview.has_seen_cluster;
         board.own.wants_to_join = !board.is_leaving && overview.status.availability != Availability::Ready;
         board.has_moved = overview.address.as_ref().is_some_and(|recorded| *recorded != board.own.address);
         board.was_voter |= board.is_settled && overview.status.voter;

@@ -75,7 +75,8 @@ fn as_backup(mut snapshot: SnapshotReader) -> Result<Backup, StorageError> {
     let Configuration { predecessors: mut lineage, instance, .. } =
         Configuration::from_membership(&snapshot.meta.membership).unwrap_or_default();
     lineage.extend(instance);
-    let (last, mut data) = (snapshot.meta.last, Vec::new());
+    let last = snapshot.meta.last;
+    let mut data = Vec::new();
     // The reader keeps its error for `finish`.
     let _ = snapshot.read_to_end(&mut data);
     snapshot.finish().map(|()| Backup { last, lineage, service: None, data: data.into() })

@@ -39,7 +39,8 @@ static RESERVED: AtomicUsize = AtomicUsize::new(0);
 
 impl Watchdog {
     pub(super) fn new(wake_engine: impl Fn() + Send + Sync + 'static) -> Self {
-        let (runtime, wake_engine) = (Handle::current(), Box::new(wake_engine));
+        let runtime = Handle::current();
+        let wake_engine = Box::new(wake_engine);
         Self((runtime.runtime_flavor() != RuntimeFlavor::CurrentThread).then(|| {
             let workers = runtime.metrics().num_workers();
             Arc::new(Watched {

@@ -53,14 +53,15 @@ pub(crate) struct Quota {
 
 impl Quota {
     pub(super) fn new(config: &Config) -> Self {
-        let (count_max, bytes_max) = (config.proposals_max, config.uncommitted_bytes_max);
+        let count_max = config.proposals_max;
+        let bytes_max = config.uncommitted_bytes_max;
         Self { count: 0.into(), bytes: 0.into(), count_max, bytes_max }
     }
 
     /// Counts a proposal, or names the limit that it exceeds. Any size fits if no other bytes are pending.
     pub(crate) fn admit(&self, bytes: usize, slot: Option<Slot>) -> Result<(Reply, Pending), &'static str> {
-        let (used, count) =
-            (self.bytes.fetch_add(bytes, Ordering::Relaxed), self.count.fetch_add(1, Ordering::Relaxed));
+        let used = self.bytes.fetch_add(bytes, Ordering::Relaxed);
+        let count = self.count.fetch_add(1, Ordering::Relaxed);
         let is_too_large = used > 0 && used.saturating_add(bytes) > self.bytes_max;
         if is_too_large || count >= self.count_max {
             self.subtract(1, bytes);

@@ -64,7 +64,8 @@ pub(crate) fn collect<T, E>(apply: impl FnOnce() -> Result<T, E>) -> Result<(T, 
 
 /// Runs `work` without keeping the events that it emits.
 pub fn without_events<R>(work: impl FnOnce() -> R) -> R {
-    let (emitted, result) = (EMITTED.take(), work());
+    let emitted = EMITTED.take();
+    let result = work();
     EMITTED.set(emitted);
     result
 }
@@ -191,8 +192,9 @@ impl Buffer {
     /// Waits up to `wait` for events in `keys`, and returns at least one if there is any.
     /// Returns `None` if none is left and the node has stopped.
     pub(crate) async fn poll(&self, cursor: Cursor, keys: &KeySet, wait: Duration) -> Option<Page> {
-        let (end, mut page, mut bytes) =
-            (Instant::now() + wait, Events { next: cursor, ..Events::default() }, 0);
+        let end = Instant::now() + wait;
+        let mut page = Events { next: cursor, ..Events::default() };
+        let mut bytes = 0;
         let mut quarter = None;
         loop {
             let waiter = 'waiter: {
@@ -273,7 +275,8 @@ impl State {
         let start_of = |index| self.records.partition_point(|record| record.index < index);
         let start = start_of(page.next.index).saturating_add(page.next.skip.try_into().unwrap_or(usize::MAX));
         let start = start.min(start_of(page.next.index.saturating_add(1)));
-        (page.has_more, page.progress) = (true, None);
+        page.has_more = true;
+        page.progress = None;
         for (scanned, record) in self.records.range(start..).enumerate() {
             page.next = page.next.max(Cursor { index: record.index, skip: 0 });
             if scanned == SCANNED_MAX {
@@ -289,7 +292,8 @@ impl State {
             page.next.skip += 1;
         }
         page.next = page.next.max(Cursor { index: applied + 1, skip: 0 });
-        (page.has_more, page.progress) = (false, self.progress.clone());
+        page.has_more = false;
+        page.progress = self.progress.clone();
     }
 
     fn wake(&mut self, index: Index, is_concerned: impl Fn(&KeySet) -> bool) {

@@ -89,7 +89,8 @@ impl Heartbeats {
 
     /// Returns the batches to send, and the peers that have now been silent for more than `timeout` ticks.
     pub(super) fn tick(&self, timeout: u32) -> (Vec<(NodeId, Bytes)>, Vec<NodeId>) {
-        let (mut batches, mut silent) = (Vec::new(), Vec::new());
+        let mut batches = Vec::new();
+        let mut silent = Vec::new();
         for (node, peer) in self.lock().iter_mut() {
             peer.since_sent += 1;
             peer.since_heard = peer.since_heard.saturating_add(1);
@@ -107,7 +108,8 @@ impl Heartbeats {
 }
 
 pub(super) fn decode(batch: Bytes) -> Result<Vec<(u64, Bytes)>, WireError> {
-    let (mut reader, mut records) = (Reader::new(batch), Vec::new());
+    let mut reader = Reader::new(batch);
+    let mut records = Vec::new();
     reader.u8()?;
     while !reader.is_empty() {
         records.push((reader.u64()?, reader.counted_bytes()?));

@@ -91,7 +91,8 @@ struct Groups {
 
 impl Groups {
     fn follow_strangers(&self) -> JoinSet<()> {
-        let (router, mut task) = (Arc::clone(&self.router), JoinSet::new());
+        let router = Arc::clone(&self.router);
+        let mut task = JoinSet::new();
         task.spawn(strangers::follow(
             Arc::downgrade(self.network.transport()),
             self.network.transport().events(),
@@ -161,7 +162,8 @@ impl TransportGroups {
             return Ok(Self(groups));
         }
         let router = Arc::new(Router::default());
-        let (receiver, responder) = (Arc::clone(&router), Arc::clone(&router));
+        let receiver = Arc::clone(&router);
+        let responder = Arc::clone(&router);
         let network = Network::serve(
             transport,
             RAFT_PROTOCOL,

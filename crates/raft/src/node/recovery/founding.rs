@@ -36,7 +36,8 @@ impl Founding {
     ) -> Result<(StoreId, bool), StorageError> {
         let _claim = storage.claim()?;
         let recovered = storage.recover()?;
-        let (has_log, mut hard) = (recovered.latest_membership().is_some(), recovered.hard_state);
+        let has_log = recovered.latest_membership().is_some();
+        let mut hard = recovered.hard_state;
         if let Some(identity) = Identity::read(&hard) {
             return Ok((identity.store(recovered.store), has_log));
         }
@@ -54,7 +55,8 @@ impl Founding {
         else {
             return Ok(());
         };
-        let (mut hard, instance) = (recovered.hard_state, Some(Instance::fresh(self.instance)));
+        let mut hard = recovered.hard_state;
+        let instance = Some(Instance::fresh(self.instance));
         let program = if self.schema.is_strict() { Identity::ANY_PROGRAM } else { 0 };
         Identity { instance, program, ..owner }.write(&mut hard);
         hard.term = hard.term.max(FIRST.term);

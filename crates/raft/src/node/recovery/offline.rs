@@ -65,7 +65,8 @@ impl Replica {
         let poison = files.as_deref().and_then(|files| recorded_poison(files).ok()?);
         let files = files.map(|files| files.list()).transpose()?.unwrap_or_default();
 
-        let (node, identity) = (owner(&recovered), Identity::read(&recovered.hard_state).unwrap_or_default());
+        let node = owner(&recovered);
+        let identity = Identity::read(&recovered.hard_state).unwrap_or_default();
         let sets = [&configuration.voters, &configuration.outgoing];
         let bound = sets.iter().filter_map(|voters| *voters.get(node?)?);
         let mut differences = bound.map(|store| store.get() ^ identity.store(recovered.store).get());

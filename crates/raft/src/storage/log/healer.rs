@@ -60,7 +60,8 @@ impl<D: Disk> Healer<D> {
         wal.sync().map_err(failed)?;
         let groups = identities(wal.streams().map(|stream| (stream, wal.state(stream))))?;
         self.identities.voters.retain(|group, _| groups.contains_key(group));
-        (self.identities.setting_aside, self.identities.groups) = (None, groups);
+        self.identities.setting_aside = None;
+        self.identities.groups = groups;
         self.refresh().map(|()| wal)
     }
 

@@ -37,7 +37,8 @@ impl Identities {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             file => file?,
         };
-        let (mut bytes, mut done) = (vec![0; file.len()?.min(BYTES_MAX) as usize], 0);
+        let mut bytes = vec![0; file.len()?.min(BYTES_MAX) as usize];
+        let mut done = 0;
         while done < bytes.len() {
             match file.read_at(&mut bytes[done..], done as u64)? {
                 0 => return Ok(None),
@@ -92,7 +93,8 @@ impl Identities {
         let setting_aside = Some(u32::from_le_bytes(*number)).filter(|number| *number > 0);
         let mut decoded = Self { setting_aside, ..Self::default() };
         while !rest.is_empty() {
-            let (group, node) = (word(&mut rest)?, word(&mut rest)?.into());
+            let group = word(&mut rest)?;
+            let node = word(&mut rest)?.into();
             let instance = Instance::decode(word(&mut rest)?);
             decoded.groups.insert(group, Identity { node, instance, ..Identity::default() });
             for _ in 0..word(&mut rest)? {

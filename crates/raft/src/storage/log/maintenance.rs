@@ -43,7 +43,8 @@ struct Pass<D: Disk> {
 
 impl<D: Disk> Maintainer<D> {
     pub(super) fn new(device: Arc<Device<D>>) -> Self {
-        let (heals, confirmations) = (device.healer.is_some(), BTreeMap::new());
+        let heals = device.healer.is_some();
+        let confirmations = BTreeMap::new();
         let work = Work {
             device,
             now: Duration::ZERO,
@@ -68,7 +69,8 @@ impl<D: Disk> Maintainer<D> {
 
 impl<D: Disk> Maintenance for Maintainer<D> {
     fn tick(&self, scrub_interval: Option<Duration>) -> Findings {
-        let (mut work, mut findings) = (lock(&self.work), Findings::default());
+        let mut work = lock(&self.work);
+        let mut findings = Findings::default();
         let Some(work) = work.as_mut() else { return findings };
         work.now += TICK;
         work.mark_if_idle();
@@ -168,13 +170,15 @@ impl<D: Disk> Work<D> {
             self.confirmations.clear();
             return checked.map(|()| true);
         };
-        let (mut wal, mut healer) = (lock(&self.device.wal), lock(healer));
+        let mut wal = lock(&self.device.wal);
+        let mut healer = lock(healer);
         let number = healer.next_number(&cause)?;
         self.confirmations.retain(|_, (until, _)| *until >= self.now);
         if !healer.groups().keys().all(|group| self.confirmations.contains_key(group)) {
             return Ok(false);
         }
-        (self.pass, self.scrubbed) = (None, None);
+        self.pass = None;
+        self.scrubbed = None;
         self.device.install(&mut wal, Err(StorageError::corruption(cause)));
         if !self.confirmations.values().all(|(_, is_suspended)| *is_suspended) {
             return Ok(false);

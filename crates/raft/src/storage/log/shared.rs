@@ -29,7 +29,8 @@ pub(super) struct Device<D: Disk> {
 
 impl<D: Disk> Device<D> {
     pub(super) fn new(wal: Wal<D>, healer: Option<Healer<D>>) -> Self {
-        let (files, damage) = (Arc::new(CurrentFiles::new(sealed(&wal))), Mutex::new(damage(&wal)));
+        let files = Arc::new(CurrentFiles::new(sealed(&wal)));
+        let damage = Mutex::new(damage(&wal));
         Self {
             wal: Mutex::new(wal),
             healer: healer.map(Mutex::new),

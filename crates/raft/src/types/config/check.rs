@@ -64,7 +64,8 @@ impl From<Violation> for InvalidConfig {
 
 pub(super) fn check(config: &Config) -> Result<(), Violation> {
     check_members(config)?;
-    let (version, revision) = (config.format_version, config.format_revision);
+    let version = config.format_version;
+    let revision = config.format_revision;
     Rule::new("must be 1 or 2", "1 or 2").require(matches!(version, 1 | 2), "format_version", version)?;
     Rule::new("must be 0 or 1", "0 or 1").require(revision <= 1, "format_revision", revision)?;
     check_timing(config)?;
@@ -130,8 +131,8 @@ fn check_seed(config: &Config, seed: &Seed) -> Result<(), Violation> {
     }
     let Seed { addresses, size, stale_max, interval, zone, .. } = seed;
     let is_text = |text: &String| (1..=255).contains(&text.len()) && is_valid_address(text);
-    let (has_list, hour) =
-        (config.bootstrap.is_some() || !config.addresses.is_empty(), Duration::from_secs(3600));
+    let has_list = config.bootstrap.is_some() || !config.addresses.is_empty();
+    let hour = Duration::from_secs(3600);
     require!("addresses", config.addresses, "empty with a seed, as must `bootstrap`", !has_list);
     require!("format_version", config.format_version, "2 with a seed", config.format_version == 2);
     require!("sleep_after", config.sleep_after, "absent with a seed", config.sleep_after.is_none());
@@ -152,8 +153,9 @@ fn check_seed(config: &Config, seed: &Seed) -> Result<(), Violation> {
         zone.as_ref().is_none_or(is_text)
     );
     let Some(autopilot) = seed.autopilot else { return Ok(()) };
-    let (voters, stable, remove) =
-        (autopilot.voters.unwrap_or(1), autopilot.stable_after, autopilot.remove_after);
+    let voters = autopilot.voters.unwrap_or(1);
+    let stable = autopilot.stable_after;
+    let remove = autopilot.remove_after;
     require!("seed.autopilot.voters", voters, "1 to 15", (1..=15).contains(&voters));
     require!(
         "seed.autopilot.stable_after",
@@ -166,8 +168,10 @@ fn check_seed(config: &Config, seed: &Seed) -> Result<(), Violation> {
 }
 
 fn check_timing(config: &Config) -> Result<(), Violation> {
-    let (heartbeat, stall) = (config.heartbeat_interval, config.disk_stall_max);
-    let (min, max) = (config.election_timeout_min, config.election_timeout_max);
+    let heartbeat = config.heartbeat_interval;
+    let stall = config.disk_stall_max;
+    let min = config.election_timeout_min;
+    let max = config.election_timeout_max;
     let with_min = || format!(" (election_timeout_min is {min:?})");
     let with_max = || format!(" (election_timeout_max is {max:?})");
     nonzero(config.change_timeout, "change_timeout")?;

@@ -59,7 +59,8 @@ impl Change {
 
     /// Changes a member's address.
     pub fn set_address(mut self, node: impl Into<NodeId>, address: impl ToString) -> Self {
-        let (node, address) = (node.into(), address.to_string().trim().to_owned());
+        let node = node.into();
+        let address = address.to_string().trim().to_owned();
         let known = self.addresses.entry(node).or_default();
         if known.is_empty() {
             *known = address;
@@ -141,7 +142,8 @@ impl Change {
                 return Err(AdminError::UnknownMember(node));
             }
             let member = next.members.get_or_insert_with(node, Default::default);
-            (member.goal, member.pending) = (goal, Some(token));
+            member.goal = goal;
+            member.pending = Some(token);
         }
         self.record_addresses(&mut next)?;
         self.check_quorum(&next, report)?;
@@ -164,7 +166,8 @@ impl Change {
             if moves && self.goals.contains_key(&node) && next.voters.contains(node) {
                 return Err(AdminError::AlreadyMember(node));
             }
-            (member.address, member.address_is_explicit) = (address.clone(), true);
+            member.address = address.clone();
+            member.address_is_explicit = true;
         }
         for (node, address) in
             self.addresses.iter().filter(|(_, address)| !address.is_empty() && !self.allows_shared_addresses)
@@ -179,7 +182,8 @@ impl Change {
 
     /// Refuses to leave a voter set without a working majority.
     fn check_quorum(&self, next: &Configuration, report: &Report) -> Result<(), AdminError> {
-        let (mut voters, mut healthy) = (0, 0);
+        let mut voters = 0;
+        let mut healthy = 0;
         for node in next.members.keys() {
             let votes_now = next.voters.contains(*node);
             if self.goals.get(node).map_or(votes_now, |goal| *goal == Goal::Voter) {
@@ -190,7 +194,8 @@ impl Change {
         }
         // An unfinished change may be taking the votes of all the others.
         if next.members.values().all(|member| member.goal != Goal::Voter) {
-            (healthy, voters) = (0, 0);
+            healthy = 0;
+            voters = 0;
         }
         if healthy > voters / 2 { Ok(()) } else { Err(AdminError::WouldLoseQuorum { healthy, voters }) }
     }

@@ -126,7 +126,8 @@ impl Configuration {
     pub(crate) fn quorum_value(&self, reached: impl Fn(NodeId) -> Option<(StoreId, u64)>) -> u64 {
         let majority = |voters: &Voters| {
             // This runs at each acknowledgement, so groups of a usual size do not allocate.
-            let (mut few, mut many) = ([0; 9], Vec::new());
+            let mut few = [0; 9];
+            let mut many = Vec::new();
             let values = few.get_mut(..voters.len()).unwrap_or_else(|| {
                 many.resize(voters.len(), 0);
                 &mut many

@@ -61,7 +61,8 @@ impl Checkpoint {
             return Err(WireError::Field("checksum"));
         }
         let mut reader = Reader::new(Bytes::copy_from_slice(body));
-        let (applied, origin) = (reader.id()?, reader.u64()?);
+        let applied = reader.id()?;
+        let origin = reader.u64()?;
         let (instance, log) = if origin % 2 == 1 { (Instance::decode(origin), 0) } else { (None, origin) };
         Ok(Self { applied, instance, log, ledger: Ledger::decode(&mut reader)? })
     }

@@ -21,7 +21,8 @@ pub struct ApplyContext {
 impl ApplyContext {
     /// Creates a context, to test a state machine without a cluster. `time` is clamped to the years 1970 to 2554.
     pub fn new(index: Index, time: SystemTime, elapsed: Duration) -> Self {
-        let (unix_nanos, elapsed_nanos) = (unix_nanos(time), nanos(elapsed));
+        let unix_nanos = unix_nanos(time);
+        let elapsed_nanos = nanos(elapsed);
         Self { index, unix_nanos, elapsed_nanos, lease_nanos: elapsed_nanos, application_version: 0 }
     }
 

@@ -60,7 +60,8 @@ mod tests {
     proptest! {
         #[test]
         fn the_first_session_is_that_of_a_sorted_list(steps in proptest::collection::vec((0..8_u128, 0..4_u64, 0..4_u8), 0..99)) {
-            let (mut deadlines, mut sessions) = (Deadlines::default(), BTreeMap::<SessionId, u64>::new());
+            let mut deadlines = Deadlines::default();
+            let mut sessions = BTreeMap::<SessionId, u64>::new();
             for (id, time, step) in steps {
                 let id = SessionId::from(id);
                 match (step, sessions.get_mut(&id)) {

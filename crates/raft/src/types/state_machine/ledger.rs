@@ -102,7 +102,8 @@ impl Ledger {
         } else if self.application.is_some() {
             self.between_terms = self.between_terms.saturating_add(stamp.monotonic);
         }
-        (self.stamped, self.wall) = ((term, stamp.monotonic), self.wall.max(stamp.wall));
+        self.stamped = (term, stamp.monotonic);
+        self.wall = self.wall.max(stamp.wall);
         while self.deadlines.earliest() < self.elapsed {
             let first = self.deadlines.first(|id| Some(self.sessions.get(&id)?.deadline));
             let Some((_, id)) = first.filter(|(deadline, _)| *deadline < self.elapsed) else { break };
@@ -176,7 +177,8 @@ impl Ledger {
             Some(latest) if latest > sequence => Err(ProposeError::Superseded { sequence, latest }),
             Some(latest) if latest == sequence => Ok(false),
             _ => {
-                (session.sequence, session.response) = (Some(sequence), None);
+                session.sequence = Some(sequence);
+                session.response = None;
                 Ok(true)
             }
         };
@@ -308,17 +310,22 @@ impl Ledger {
         if !(VERSION..=DELTA).contains(&version) {
             return Err(WireError::Field("version of the session table"));
         }
-        let (wall, elapsed, stamped) = (reader.u64()?, reader.u64()?, (reader.u64()?, reader.u64()?));
+        let wall = reader.u64()?;
+        let elapsed = reader.u64()?;
+        let stamped = (reader.u64()?, reader.u64()?);
         let mut ledger = Self { wall, elapsed, stamped, ..Self::default() };
         if version >= REVISED {
             (ledger.application, ledger.between_terms) = (Some(reader.u32()?), reader.u64()?);
         }
         if version == DELTA {
-            let (base, changed) = (reader.u64()?, reader.list(|reader| reader.u128().map(SessionId::from))?);
+            let base = reader.u64()?;
+            let changed = reader.list(|reader| reader.u128().map(SessionId::from))?;
             ledger.delta = Some(Delta { base, changed, is_partial: true });
         }
         for _ in 0..reader.count(1)? {
-            let (id, timeout, deadline) = (reader.u128()?.into(), reader.u64()?, reader.u64()?);
+            let id = reader.u128()?.into();
+            let timeout = reader.u64()?;
+            let deadline = reader.u64()?;
             let sequence = reader.optional_u64("sequence")?;
             let response = reader.optional(Reader::counted_bytes)?;
             ledger.insert(id, Session { timeout, deadline, sequence, response });

@@ -20,7 +20,8 @@ use crate::types::message::{Message, Payload};
 
 /// Encodes an envelope as a head and the payloads that follow it. No payload is copied.
 pub fn encode_envelope(envelope: &Envelope) -> (Bytes, Vec<Bytes>) {
-    let (mut head, mut payloads) = (BytesMut::with_capacity(144), Vec::new());
+    let mut head = BytesMut::with_capacity(144);
+    let mut payloads = Vec::new();
     match &envelope.0 {
         Contents::Raft(header, message) => {
             if let Some(header) = header {
@@ -69,7 +70,8 @@ pub fn decode_envelope(bytes: Bytes) -> Result<Envelope, WireError> {
         }
         return Ok(Envelope(Contents::Raft(Some(header), message)));
     }
-    let (term, store) = (reader.u64()?, StoreId::new(reader.u128()?));
+    let term = reader.u64()?;
+    let store = StoreId::new(reader.u128()?);
     let control = decode_control(&mut reader)?;
     reader.finish()?;
     Ok(Envelope(Contents::Control(header, Box::new(ControlMessage { term, store, control }))))
@@ -254,11 +256,14 @@ fn decode_control(reader: &mut Reader) -> Result<Control, WireError> {
         }),
         2 => Control::Query { boot: BootId::new(reader.u64()?), sequence: reader.u64()? },
         3 => {
-            let (boot, sequence) = (BootId::new(reader.u64()?), reader.u64()?);
+            let boot = BootId::new(reader.u64()?);
+            let sequence = reader.u64()?;
             let configuration = Configuration::decode(reader)?;
             let replicas = reader.list(|reader| {
-                let (node, store) = (reader.node()?, StoreId::new(reader.u128()?));
-                let (lag, caught_up) = (reader.optional_u64("lag")?, reader.flag("catch-up flag")?);
+                let node = reader.node()?;
+                let store = StoreId::new(reader.u128()?);
+                let lag = reader.optional_u64("lag")?;
+                let caught_up = reader.flag("catch-up flag")?;
                 let reported =
                     configuration.revision.map_or(Ok(None), |_| reader.optional_u64(APPLICATION))?;
                 let application =
@@ -393,8 +398,10 @@ mod tests {
         fn a_stop_check_has_a_frozen_layout(number: u64, words: [u64; 6], cut: prop::sample::Index) {
             let [origin, leader, version, commit, last, applied] = words;
             let ready = StopCheck::Ready { origin: origin.into(), leader: leader.into(), version, commit, last, applied };
-            let (heard, fields) = (StopCheck::Heard(words[0].into()), words.map(u64::to_le_bytes).concat());
-            let (request, unready) = (StopCheck::Request { reserves: true }, StopCheck::Unready(Obstacle::Stopping));
+            let heard = StopCheck::Heard(words[0].into());
+            let fields = words.map(u64::to_le_bytes).concat();
+            let request = StopCheck::Request { reserves: true };
+            let unready = StopCheck::Unready(Obstacle::Stopping);
             let steps = [(request, &[1][..]), (ready, &fields), (heard, &fields[..8]), (unready, &[3]), (StopCheck::Absent, &[])];
             for (kind, (step, fields)) in (0..).zip(steps) {
                 let mut out = BytesMut::new();
@@ -421,7 +428,8 @@ mod tests {
 
         #[test]
         fn an_agreed_digest_has_a_frozen_layout(index: u64, application: u32, digest: u64, cut in 0..21usize) {
-            let (control, mut out) = (Control::Comparison(Comparison::Agreed(index, (application, digest))), BytesMut::new());
+            let control = Control::Comparison(Comparison::Agreed(index, (application, digest)));
+            let mut out = BytesMut::new();
             put_control(&mut out, &control);
             let bytes = out.freeze();
             prop_assert_eq!(&bytes, &[&[32][..], &index.to_le_bytes(), &application.to_le_bytes(), &digest.to_le_bytes()].concat());

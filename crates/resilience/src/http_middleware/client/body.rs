@@ -294,7 +294,8 @@ impl Body for ReplayBody {
             if progress.is_aborted {
                 return Poll::Ready(Some(Err(Aborted.into())));
             }
-            (progress.was_read, progress.waker) = (true, Some(cx.waker().clone()));
+            progress.was_read = true;
+            progress.waker = Some(cx.waker().clone());
         }
         let mut next = if self.rest.is_empty() {
             let next = std::task::ready!(lock(&self.source).poll_frame(self.frames_read, cx));
@@ -313,7 +314,8 @@ impl Body for ReplayBody {
         self.wake_others();
         let mut progress = lock(&self.progress);
         progress.has_failed |= matches!(next, Some(Err(_)));
-        (progress.last_frame, progress.waker) = (Some(Instant::now()), None);
+        progress.last_frame = Some(Instant::now());
+        progress.waker = None;
         Poll::Ready(next)
     }
 
@@ -329,7 +331,8 @@ impl Body for ReplayBody {
     }
 
     fn size_hint(&self) -> SizeHint {
-        let (source, mut hint) = (lock(&self.source), SizeHint::new());
+        let source = lock(&self.source);
+        let mut hint = SizeHint::new();
         hint.set_lower(source.size.lower().saturating_sub(self.bytes_read));
         if let Some(upper) = source.size.upper() {
             hint.set_upper(upper.saturating_sub(self.bytes_read));

@@ -94,7 +94,8 @@ where
     }
 
     fn call(&mut self, request: reqwest::Request) -> Self::Future {
-        let (clone, url) = (self.inner.clone(), request.url().clone());
+        let clone = self.inner.clone();
+        let url = request.url().clone();
         let limit = request.timeout().copied();
         let ready = Reqwest(std::mem::replace(&mut self.inner, clone));
         let mut service = self.layer.clone().with_body(|body| body).layer(ready);

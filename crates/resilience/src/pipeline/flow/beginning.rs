@@ -42,8 +42,10 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
     pub(in crate::pipeline) fn look<T, E>(&mut self, context: &mut Context<'_>) -> Result<Next<T, E>, Time> {
         self.is_stale = true;
         let now = self.now();
-        let (levels, caller) = (&self.plan.levels, &self.caller);
-        let (call, attempt) = (self.call.is_in_line(), self.attempt.is_in_line());
+        let levels = &self.plan.levels;
+        let caller = &self.caller;
+        let call = self.call.is_in_line();
+        let attempt = self.attempt.is_in_line();
         let looked = if call {
             self.call.look(&levels[CALL], caller, now, self.deadline.time(), context)
         } else if attempt {
@@ -116,7 +118,8 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
             // Credit budgets only now, so that rejected calls earn no retries.
             self.plan.budgets.iter().for_each(|budget| budget.begin_call(now));
         }
-        (self.started, self.is_running) = (true, true);
+        self.started = true;
+        self.is_running = true;
         Ok(self.context(0, self.racer.end))
     }
 
@@ -128,7 +131,8 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
 
     /// Handles an attempt that timed out waiting for the operation's capacity.
     pub(in crate::pipeline) fn no_capacity<T, E>(&mut self) -> Next<T, E> {
-        let (now, (_, rejected)) = (self.now(), too_late());
+        let now = self.now();
+        let (_, rejected) = too_late();
         self.leave_racer(None, now, Ended::NotStarted);
         let failure = Failure::own_rejection(&rejected).for_want_of_time();
         self.failed_attempt(Tried::Refused("inner service", rejected), failure, [Ended::NotStarted; 3])

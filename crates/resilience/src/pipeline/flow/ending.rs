@@ -15,13 +15,15 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
     /// Whether the operation failed because of its deadline, allowing for rounding and a network-delay margin.
     pub(super) fn has_kept_to_its_end(&self, hedge: Option<usize>, now: Time, failure: &Failure) -> bool {
         let racer = self.racer(hedge);
-        let (waited, left) = (now.since(racer.began), racer.end.since(now));
+        let waited = now.since(racer.began);
+        let left = racer.end.since(now);
         left <= waited.min(HEADER_STEP) || (failure.is_timeout() && left <= waited / 3)
     }
 
     /// Reports a timeout to the observer and the responsible adaptive timeouts. Returns each level's result.
     pub(super) fn run_out_of_time(&self, hedge: Option<usize>, now: Time, others: bool) -> Endings {
-        let (racer, levels) = (self.racer(hedge), &self.plan.levels);
+        let racer = self.racer(hedge);
+        let levels = &self.plan.levels;
         let waited = now.since(racer.began);
         self.tell(EventKind::TimedOut { after: waited });
         if self.lacked_capacity && waited < racer.began.since(racer.entered()) {
@@ -124,7 +126,8 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         let now = self.now();
         self.leave_rest(now, Ended::Abandoned);
         self.stop_hedging();
-        (self.is_running, self.lacked_capacity) = (false, false);
+        self.is_running = false;
+        self.lacked_capacity = false;
         self.attempt.leave(&self.plan.levels[ATTEMPT], now, endings[ATTEMPT]);
         if let Some(hint) = self.hint.take() {
             failure = failure.with_hint(hint);
@@ -178,7 +181,8 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         self.call.leave(&self.plan.levels[CALL], now, ended);
         self.state = State::Finished;
         let failure = if self.unknown { failure.of_call_maybe_done() } else { failure };
-        let (attempts, outcome) = (self.retry.made, failure.outcome());
+        let attempts = self.retry.made;
+        let outcome = failure.outcome();
         let kind = match tried {
             Tried::Failed(Err(error)) => CallErrorKind::Failed(error),
             Tried::Failed(Ok(value)) => {

@@ -195,7 +195,8 @@ impl<C> SharedThrottle<C> {
             let is_driver = shared.turns.is_asleep(at) && !is_driven;
             let (until, woken) = if answer.is_none() && is_driver {
                 let due = shared.throttle.deadline().unwrap_or(Time::MAX);
-                (shared.driver, shared.armed) = (Some(at), due);
+                shared.driver = Some(at);
+                shared.armed = due;
                 (due, None)
             } else {
                 (now + LOOK_EVERY, shared.wake_driver())

@@ -43,7 +43,8 @@ impl Diff {
     /// [`Error::Encoding`] for invalid input, including unsorted or overlapping ranges.
     pub fn decode(bytes: &[u8]) -> Result<Self, Error> {
         let (mut reader, _) = Reader::open(bytes, Kind::Diff)?;
-        let (from_epoch, to_epoch) = (reader.number()?, reader.number()?);
+        let from_epoch = reader.number()?;
+        let to_epoch = reader.number()?;
         let ids = reader.ids()?;
         let count = reader.count(4, usize::MAX)?;
         let mut moves = Vec::with_capacity(count);
@@ -64,7 +65,8 @@ impl Diff {
                 number if number <= ids.len() as u64 => Ok(Some(ids[number as usize - 1])),
                 _ => Err(reader.error("node index out of range")),
             };
-            let (from, to) = (node()?, node()?);
+            let from = node()?;
+            let to = node()?;
             moves.push(Moved { start: KeyHash::new(start), end: KeyHash::new(end), from, to });
         }
         reader.finish()?;

@@ -16,8 +16,10 @@ impl Lines {
         }
         let grid = Grid::new(number(count));
         let blocks = grid.lines.div_ceil(BLOCK);
-        let (mut dealt, mut counts) = (vec![[0; ROOM]; blocks], vec![0; blocks]);
-        let (dealt, counts) = (&mut dealt[..blocks], &mut counts[..blocks]);
+        let mut dealt = vec![[0; ROOM]; blocks];
+        let mut counts = vec![0; blocks];
+        let dealt = &mut dealt[..blocks];
+        let counts = &mut counts[..blocks];
         // Points that overflowed their block. A large ring has a few, and many only if IDs were chosen to cluster.
         let mut loose = Vec::new();
         for run in runs {
@@ -48,10 +50,13 @@ impl Lines {
 
     /// Fills a line, whose count is already set, with sorted entries. Lines must be filled in order.
     pub(super) fn fill(&mut self, line: usize, entries: &[Entry]) {
-        let (first, second) = (Grid::first_half(line), self.grid.second_half(line));
+        let first = Grid::first_half(line);
+        let second = self.grid.second_half(line);
         let (before, from) = self.halves.split_at_mut(second);
-        let (first, second) = (&mut before[first], &mut from[0]);
-        (*first, *second) = (Half::BLANK, Half::BLANK);
+        let first = &mut before[first];
+        let second = &mut from[0];
+        *first = Half::BLANK;
+        *second = Half::BLANK;
         for (lane, entry) in entries.iter().take(LANES).enumerate() {
             write(first, second, lane, *entry);
         }
@@ -93,7 +98,8 @@ impl LineBuilder {
     #[inline]
     fn put(&mut self, point: u64) {
         let (line, entry) = self.lines.grid.place(point);
-        let (line, entry) = (line % BLOCK, entry | (point & SLOT) as i64);
+        let line = line % BLOCK;
+        let entry = entry | (point & SLOT) as i64;
         let lane = self.counts[line];
         match self.entries[line].get_mut(lane as usize) {
             Some(place) => {
@@ -118,7 +124,8 @@ impl LineBuilder {
             let ties = network::ties(&rows, counts);
             let rows = rows.map(i16x8::to_array);
             for at in 0..network::LINES.min(lines - group) {
-                let (line, count) = (group + at, counts[at] as usize);
+                let line = group + at;
+                let count = counts[at] as usize;
                 if ties[at] || count == LANES {
                     self.fill(begin, line);
                 } else {

@@ -19,7 +19,8 @@ pub(crate) enum Act {
 impl Lines {
     /// Returns the lines after the edits. `points` is the new total, and `ids` has the node ID of each slot.
     pub(crate) fn edited(&self, mut edits: Vec<Edit>, points: usize, ids: &[NodeId]) -> Self {
-        let (now, meant) = (self.grid.lines, number(points));
+        let now = self.grid.lines;
+        let meant = number(points);
         // Tolerate a number of lines that is close to the ideal.
         if points == 0 || now > meant + meant / 64 || now < meant - meant / 32 {
             return self.merged(edits, points, ids);
@@ -72,7 +73,8 @@ impl Lines {
         };
         edits.sort_unstable_by(|one, other| order(&one.point, &other.point));
         let of = |act| edits.iter().filter(move |edit| edit.act == act).map(|edit| edit.point).peekable();
-        let (mut go, mut come) = (of(Act::Go), of(Act::Come));
+        let mut go = of(Act::Go);
+        let mut come = of(Act::Come);
         let mut line = 0;
         let mut entries = Vec::with_capacity(2 * LANES);
         let mut lay = |point: u64| {

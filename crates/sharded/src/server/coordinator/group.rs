@@ -84,7 +84,8 @@ impl<'a> Group<'a> {
     }
 
     async fn settle(&mut self, range: PartitionId, assumption: Assumption) -> Result<(), BoxError> {
-        let (server, stamp) = (self.server, assumption.stamp);
+        let server = self.server;
+        let stamp = assumption.stamp;
         if assumption.source == Some(Source::Salvage) {
             let holder = Self::salvage_holder(server, range).await?;
             let (mut from, start) = holder.ok_or("the range that has its keys has no majority")?;
@@ -106,9 +107,11 @@ impl<'a> Group<'a> {
         export: impl Fn(usize, usize) -> Action,
     ) -> Result<Option<u64>, BoxError> {
         let config = &self.server.config;
-        let (mut offset, mut pace) = (0, Pace::new(config.page_bytes, config.call_timeout));
+        let mut offset = 0;
+        let mut pace = Pace::new(config.page_bytes, config.call_timeout);
         while let Acted::Exported(page) = from.call(export(offset, pace.bytes)).await? {
-            let (digest, is_last) = (page.digest, page.is_last);
+            let digest = page.digest;
+            let is_last = page.is_last;
             offset += page.bytes.len();
             // An earlier attempt may have got further.
             if let Acted::Imported(length) =
@@ -142,7 +145,8 @@ impl<'a> Group<'a> {
     }
 
     pub(crate) async fn call(&mut self, action: Action) -> Result<Acted, BoxError> {
-        let (view, request) = (self.server.view(), Request::Act(self.id, action));
+        let view = self.server.view();
+        let request = Request::Act(self.id, action);
         let live = self.nodes.iter().filter(|node| view.answers(**node)).count();
         let mut failure: BoxError = Stuck::new("the range has no majority").into();
         // Half may be enough, because a node that is added or removed is not listed.

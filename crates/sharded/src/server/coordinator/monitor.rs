@@ -55,8 +55,9 @@ impl Monitor {
 
     /// Each node is polled at its own pace, so that a silent one delays no other.
     pub(super) async fn run(&self, server: &Shared) -> Result<Infallible, BoxError> {
-        let (mut view, mut polled, mut polls) =
-            (server.view.subscribe(), BTreeSet::new(), FuturesUnordered::new());
+        let mut view = server.view.subscribe();
+        let mut polled = BTreeSet::new();
+        let mut polls = FuturesUnordered::new();
         loop {
             let nodes = Vec::from_iter(view.borrow_and_update().nodes.keys().copied());
             polls.extend(

@@ -22,7 +22,8 @@ pub(super) fn next(
     avoided: &BTreeSet<u64>,
     config: &Config,
 ) -> Result<Plan, BoxError> {
-    let (map, batch) = (catalog.map(), 4 * config.executor.concurrency_max);
+    let map = catalog.map();
+    let batch = 4 * config.executor.concurrency_max;
     let current = reports
         .iter()
         .filter(|report| map.get(report.partition).is_some_and(|it| it.epoch() == report.epoch));
@@ -53,7 +54,8 @@ pub(super) fn next(
     }
     operations.truncate(batch);
 
-    let (restore, is_balanced) = (metadata.running_restore(), operations.is_empty());
+    let restore = metadata.running_restore();
+    let is_balanced = operations.is_empty();
     let busy = BTreeSet::from_iter(operations.iter().flat_map(Operation::partitions));
     let is_free = |partition: &Partition| is_able(partition) && !busy.contains(&partition.id());
     let report = |partition: &Partition| reports.get(&partition.id()).filter(|_| is_free(partition));
@@ -73,7 +75,8 @@ pub(super) fn next(
             && is_cold(right)
             && version(left).zip(version(right)).is_none_or(|(left, right)| left == right)
     };
-    let (mut partitions, limit) = (map.iter().peekable(), operations.len() + batch);
+    let mut partitions = map.iter().peekable();
+    let limit = operations.len() + batch;
     while let Some(partition) = partitions.next().filter(|_| operations.len() < limit) {
         if let Some(at) = split_at(partition) {
             operations.push(Operation::Split { partition: partition.id(), at: at.to_vec() });
@@ -94,8 +97,8 @@ pub(super) fn failed_target(metadata: &Metadata, avoided: &BTreeSet<u64>) -> Opt
     };
     metadata.steps().find_map(|step| {
         let Step::AddReplica { partition, node } = step else { return None };
-        let (current, holders) =
-            (metadata.map()?.get(partition.id())?, &metadata.groups[&partition.id()].replicas);
+        let current = metadata.map()?.get(partition.id())?;
+        let holders = &metadata.groups[&partition.id()].replicas;
         let has_other = metadata.nodes.keys().any(|other| is_fit(other) && !holders.contains_key(other));
         let is_sound = metadata.has_majority(current) && !metadata.recoveries.involves(current.id());
         (has_other && is_sound && metadata.answers(*node)).then_some(node.get())
@@ -106,7 +109,8 @@ fn planner(metadata: &Metadata, catalog: &Catalog, reports: &BTreeMap<PartitionI
     // Splits and merges keep the ranges alike. Counting them as equal makes the plan minimal, and keeps writes from
     // causing moves.
     let total = reports.values().fold(0, |sum: u64, report| sum.saturating_add(report.bytes));
-    let (map, usage) = (catalog.map(), Usage::new(total / reports.len().max(1) as u64, 0));
+    let map = catalog.map();
+    let usage = Usage::new(total / reports.len().max(1) as u64, 0);
     let is_lost =
         |it: &&Partition| !metadata.has_majority(it) || metadata.recoveries.ranges.contains_key(&it.id());
     Planner::new(metadata.replicas)

@@ -47,14 +47,16 @@ pub(super) async fn discard_salvage(server: &Shared) -> Result<(), BoxError> {
 
 /// After a recovery of the metadata group, recovers the ranges that have lost their majority too.
 pub(super) async fn survey(server: &Shared, elected: Instant) -> Result<(), BoxError> {
-    let (view, config) = (server.view(), &server.config);
+    let view = server.view();
+    let config = &server.config;
     let Some(map) = view.map().filter(|_| view.recoveries.needs_survey) else { return Ok(()) };
     // The other survivors may have a majority of a range, or a later copy.
     let wait = config.down_after.saturating_add(config.call_timeout).saturating_mul(2);
     if !gather_survivors(server, &view).await? || elected.elapsed() < wait {
         return Ok(());
     }
-    let (view, ranges) = (&*view, Vec::from_iter(map.iter().map(|partition| partition.id())));
+    let view = &*view;
+    let ranges = Vec::from_iter(map.iter().map(|partition| partition.id()));
     let recover = |range| async move {
         server.client.begin_recovery(view, range, Remedy::Copy).await.is_err().then_some(range)
     };

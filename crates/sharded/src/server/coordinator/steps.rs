@@ -32,7 +32,8 @@ impl Cluster for Steps {
     async fn add_replica(&self, partition: &Partition, node: NodeId) -> Result<(), BoxError> {
         let mut group = Group::prepare(&self.0, partition.id()).await?;
         group.avoid(node);
-        let (mut view, new) = (self.0.view.subscribe(), [node]);
+        let mut view = self.0.view.subscribe();
+        let new = [node];
         tokio::select! {
             biased;
             () = view.wait_for(|view| view.is_outdated(node) || !view.stays(node)).map(drop) => {
@@ -49,8 +50,8 @@ impl Cluster for Steps {
     }
 
     async fn split(&self, left: &Partition, right: &Partition) -> Result<(), BoxError> {
-        let (mut from, mut to) =
-            (Group::prepare(&self.0, left.id()).await?, Group::prepare(&self.0, right.id()).await?);
+        let mut from = Group::prepare(&self.0, left.id()).await?;
+        let mut to = Group::prepare(&self.0, right.id()).await?;
         if to.is_in_place {
             split_in_place(&mut from, &mut to, left.epoch(), Span::of(right)).await?;
         } else {
@@ -60,8 +61,8 @@ impl Cluster for Steps {
     }
 
     async fn merge(&self, merged: &Partition, right: &Partition) -> Result<(), BoxError> {
-        let (mut from, mut to) =
-            (Group::prepare(&self.0, right.id()).await?, Group::prepare(&self.0, merged.id()).await?);
+        let mut from = Group::prepare(&self.0, right.id()).await?;
+        let mut to = Group::prepare(&self.0, merged.id()).await?;
         hand_over(&mut from, &mut to, merged.epoch(), Span::of(right)).await
     }
 
@@ -78,7 +79,8 @@ async fn split_in_place(
     epoch: u64,
     keys: Span,
 ) -> Result<(), BoxError> {
-    let (server, is_founded) = (parent.server, |state: &ReplicaState| state.last.1 > 0);
+    let server = parent.server;
+    let is_founded = |state: &ReplicaState| state.last.1 > 0;
     let states = await_replicas(child, |state| state.reserved.is_some() || is_founded(state)).await;
     let store = |node: u64| states.get(&node)?.reserved;
     let handover = if states.values().any(is_founded) {
@@ -102,7 +104,8 @@ async fn await_replicas(
     group: &Group<'_>,
     is_ready: impl Fn(&ReplicaState) -> bool,
 ) -> BTreeMap<u64, ReplicaState> {
-    let (server, request) = (group.server, Request::Replica(group.id));
+    let server = group.server;
+    let request = Request::Replica(group.id);
     let poll = async |node: NodeId| {
         while server.view().answers(node) {
             match server.peers.call(node, &request).await {

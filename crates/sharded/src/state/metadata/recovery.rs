@@ -142,7 +142,8 @@ impl Metadata {
 
     /// What a marked range must apply before any step.
     pub(crate) fn assumption(&self, range: PartitionId) -> Option<Assumption> {
-        let (recovery, partition) = (self.recoveries.ranges.get(&range)?, self.map()?.get(range)?);
+        let recovery = self.recoveries.ranges.get(&range)?;
+        let partition = self.map()?.get(range)?;
         let handover = self.steps().find_map(|step| match step {
             Step::Split { left, .. } if left.id() == range => Some(left.epoch()),
             Step::Merge { merged, right } if [merged.id(), right.id()].contains(&range) => {
@@ -160,7 +161,8 @@ impl Metadata {
 
     /// The first key of a range, and the ranges whose salvage may have its keys, the nearest first.
     pub(crate) fn salvage_holders(&self, range: PartitionId) -> Option<(Bytes, Vec<PartitionId>)> {
-        let (map, start) = (self.map()?, self.map()?.get(range)?.start());
+        let map = self.map()?;
+        let start = self.map()?.get(range)?.start();
         let earlier = map.iter().take_while(|it| it.start() < start);
         let able = earlier.filter(|it| self.recoveries.involves(it.id()) && self.has_majority(it));
         let mut holders = Vec::from_iter(able.map(Partition::id));
@@ -174,7 +176,8 @@ impl Metadata {
             Command::Metadata(id) => {
                 // The lost entries may have used the next IDs, and another recovery those after its own gap.
                 self.skip_ids(LOST_IDS_MAX + id % (16 * LOST_IDS_MAX));
-                (self.recoveries.metadata, self.recoveries.needs_survey) = (Some(id), true);
+                self.recoveries.metadata = Some(id);
+                self.recoveries.needs_survey = true;
                 for &range in self.groups.keys() {
                     // The group of a recovered copy may have grown since, so the survey decides again.
                     let source =

@@ -38,7 +38,8 @@ impl Metadata {
         self.steps().find_map(|step| {
             let Step::RemoveReplica { partition, node } = step else { return None };
             let current = self.map()?.get(partition.id()).filter(|it| it.replicas().contains(node))?;
-            let (voters, others) = (self.voters(current), partition.replicas().iter().map(|it| it.get()));
+            let voters = self.voters(current);
+            let others = partition.replicas().iter().map(|it| it.get());
             // A node that answers can get its vote with the removal, unless that is overdue.
             let group = self.groups[&partition.id()].id;
             let may_join = |it: &u64| self.answers(*it) && !self.nodes[it].without_vote.contains(&group);

@@ -86,7 +86,9 @@ impl<S: Shard> Range<S> {
         } else if self.keys.as_ref() != Some(&keys) {
             self.keep_only(&keys);
         }
-        (self.epoch, self.keys, self.offspring) = (stamp.1, Some(keys), None);
+        self.epoch = stamp.1;
+        self.keys = Some(keys);
+        self.offspring = None;
         self.imported.clear();
     }
 
@@ -101,7 +103,8 @@ impl<S: Shard> Range<S> {
         if let (Some(last_key), Ok(contents)) =
             (last_key.filter(|last| last >= end), rest.encode_authored(self.application_version))
         {
-            let (digest, application_version) = (fingerprint(&contents), self.application_version);
+            let digest = fingerprint(&contents);
+            let application_version = self.application_version;
             self.salvage = Some(Salvage { last_key, contents, digest, application_version });
         }
     }
@@ -155,7 +158,8 @@ impl<S: Shard> Range<S> {
 
     /// All its contents, if it serves `key`.
     pub(crate) fn part(&self, key: &[u8]) -> Option<Result<Part, String>> {
-        let (keys, application_version) = (self.keys_around(key)?.clone(), self.application_version);
+        let keys = self.keys_around(key)?.clone();
+        let application_version = self.application_version;
         let contents = catch_panic("serialize", || self.contents.encode_authored(application_version))
             .and_then(|encoded| encoded);
         Some(contents.map(|contents| Part { keys, application_version, contents }))

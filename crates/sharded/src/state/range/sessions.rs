@@ -67,7 +67,8 @@ impl Sessions {
     }
 
     pub(super) fn merge(&mut self, other: Self) {
-        (self.clock, self.floor) = (self.clock.max(other.clock), self.floor.max(other.floor));
+        self.clock = self.clock.max(other.clock);
+        self.floor = self.floor.max(other.floor);
         for (session, record) in other.latest {
             if self.latest.get(&session).is_none_or(|own| own.sequence < record.sequence) {
                 self.insert(session, record);
@@ -143,7 +144,8 @@ mod tests {
 
     #[test]
     fn large_responses_are_evicted_oldest_first() {
-        let (mut table, response) = (Sessions::default(), Bytes::from(vec![0; 1 << 20]));
+        let mut table = Sessions::default();
+        let response = Bytes::from(vec![0; 1 << 20]);
         (0..100).for_each(|session| table.record(ticket(session, 1, table.clock), Ok(response.clone())));
         assert!(
             table.bytes <= BYTES_MAX

@@ -114,7 +114,8 @@ impl Canvas {
             |line: &Baseline| !self.labels.iter().rev().take(LABELS_COMPARED).any(|other| line.meets(other));
         let Some(line) = lines.into_iter().find(is_free) else { return };
         self.labels.push(line);
-        let ((x, y), slope) = (line.middle, slope.atan().to_degrees());
+        let (x, y) = line.middle;
+        let slope = slope.atan().to_degrees();
         self.svg.text(format_args!(r#"class="{class}" text-anchor="middle" transform="translate({x:.1} {y:.1}) rotate({slope:.1})""#), &text);
     }
 

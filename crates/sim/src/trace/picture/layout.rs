@@ -68,7 +68,8 @@ impl Layout {
 
     /// Places each event below the previous one, with a larger gap if time has passed.
     fn place(&mut self, records: &[Record]) {
-        let (mut y, mut last) = (TOP + 10.0, records.get(self.first).map_or(Time::ZERO, |record| record.at));
+        let mut y = TOP + 10.0;
+        let mut last = records.get(self.first).map_or(Time::ZERO, |record| record.at);
         for (place, record) in records.iter().enumerate().skip(self.first) {
             if let What::Sent { message, .. } = record.what {
                 y += gap(record.at.since(last));

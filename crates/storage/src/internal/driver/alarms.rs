@@ -41,7 +41,8 @@ impl<E: Debug> Events<E> {
             self.counts.push((kind, 0));
             self.counts.len() - 1
         });
-        let (node, count) = (self.node, &mut self.counts[place].1);
+        let node = self.node;
+        let count = &mut self.counts[place].1;
         *count += 1;
         if count.is_power_of_two() {
             match alarm {

@@ -132,7 +132,8 @@ impl<C: Hosted> Running<C> {
             health: HealthChecks::default(),
         };
         let shared = SharedStorage::new(storage);
-        let (published, readiness) = (host.publisher.observer(), host.readiness.subscribe());
+        let published = host.publisher.observer();
+        let readiness = host.readiness.subscribe();
         let source = Source { local, storage: shared.downgrade(), hints: None };
         let stop_checks = host.stop_checks.mailbox().clone();
         Ok(Self {
@@ -219,7 +220,8 @@ impl<C: Hosted> WorkHost<C> {
     }
 
     fn publish(&mut self, core: &C, now: Time) {
-        let (status, health) = (core.status(), self.check(core, now));
+        let status = core.status();
+        let health = self.check(core, now);
         // A change of health alone wakes the watchers too, so that they can wait for it.
         let has_changed = self.readiness.send_replace(health.clone()) != health;
         self.publisher

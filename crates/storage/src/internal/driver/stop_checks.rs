@@ -206,7 +206,8 @@ impl StopChecks {
                 let _ = reply.send(Err(format!("{CHECKS_MAX} checks are already in flight")));
             }
             Input::Check(reservation, reply) => {
-                let (epoch, awaited) = (core.epoch(), BTreeSet::from_iter(core.peers()));
+                let epoch = core.epoch();
+                let awaited = BTreeSet::from_iter(core.peers());
                 let check = Check {
                     reservation,
                     epoch,
@@ -251,7 +252,8 @@ impl StopChecks {
         let limit = check.map_or(Duration::ZERO, |_| wait_max(core)).saturating_add(ROUND_TRIP_MAX);
         let message =
             Message::new(self.protocol, Question { purpose, epoch: core.epoch() }.encode()).within(limit);
-        let (transport, mailbox) = (Arc::clone(&self.transport), self.mailbox.clone());
+        let transport = Arc::clone(&self.transport);
+        let mailbox = self.mailbox.clone();
         self.calls.spawn(async move {
             mailbox.send(Input::Answered(
                 peer,

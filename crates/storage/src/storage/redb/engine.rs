@@ -122,7 +122,8 @@ impl Engine {
         let mut bytes = 0;
         for row in table.range::<(u32, &[u8])>((Bound::Included(from), end))? {
             let (key, record) = row?;
-            let (key, record) = (key.value().1, record.value());
+            let key = key.value().1;
+            let record = record.value();
             bytes += key.len() + record.len();
             if bytes > bytes_max && !scanned.records.is_empty() {
                 scanned.ended = false;
@@ -137,7 +138,8 @@ impl Engine {
         self.snapshot.take();
         let mut transaction = self.database().begin_write()?;
         transaction.set_durability(Durability::None)?;
-        let (mut stored, mut removed) = (0, 0);
+        let mut stored = 0;
+        let mut removed = 0;
         {
             let mut records = transaction.open_table(RECORDS)?;
             let mut states = transaction.open_table(STATES)?;

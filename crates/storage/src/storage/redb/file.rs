@@ -24,7 +24,8 @@ impl Watched {
         // Also for an existing file: its creator may have been killed before this sync.
         sync_name(path)?;
         let watched = Self { file: file.try_clone()?, path: path.canonicalize()?, cache_bytes };
-        let (was_left_open, name) = (was_left_open(&file), path.display().to_string());
+        let was_left_open = was_left_open(&file);
+        let name = path.display().to_string();
         // The integrity check makes redb report progress on each open, also when it has nothing to repair.
         let log = move |session: &mut RepairSession| match (session.progress() * 100.0).round() as u8 {
             ROLLBACK_PERCENT => tracing::warn!(
@@ -64,7 +65,8 @@ impl Watched {
         #[cfg(unix)]
         let is_only_name = {
             use std::os::unix::fs::MetadataExt;
-            let (open, named) = (self.file.metadata()?, self.path.symlink_metadata()?);
+            let open = self.file.metadata()?;
+            let named = self.path.symlink_metadata()?;
             (open.dev(), open.ino(), open.nlink()) == (named.dev(), named.ino(), 1)
         };
         #[cfg(not(unix))]

@@ -68,10 +68,12 @@ impl Replacement {
         let source = original.begin_read()?.open_table(RECORDS)?;
         let transaction = self.begin()?;
         let mut records = transaction.open_table(RECORDS)?;
-        let (mut copied, mut next) = (0, None);
+        let mut copied = 0;
+        let mut next = None;
         for row in source.range((self.next.0, &self.next.1[..])..)? {
             let (place, record) = row?;
-            let (place, record) = (place.value(), record.value());
+            let place = place.value();
+            let record = record.value();
             if copied >= bytes {
                 next = Some((place.0, place.1.to_vec()));
                 break;
@@ -90,7 +92,8 @@ impl Replacement {
 
     /// Completes the copy and renames it over the original. The caller must sync the directory.
     pub(super) fn install(self, original: &Database, watched: &Watched) -> Result<(Database, File), Error> {
-        let (source, mut transaction) = (original.begin_read()?, self.database.begin_write()?);
+        let source = original.begin_read()?;
+        let mut transaction = self.database.begin_write()?;
         // Otherwise a repair could fall back to the previous commit, which is not the whole database.
         transaction.set_two_phase_commit(true);
         for row in source.open_table(STATES)?.iter()? {

@@ -35,7 +35,8 @@ fn contents(storage: &Redb) -> Model {
 fn copying(path: &Path) -> (Redb, Model) {
     // With a small cache, pages are read back and verified.
     let options = RedbOptions::default().cache_bytes(100_000);
-    let (mut storage, mut model) = (Redb::open_with(path, options).unwrap(), Model::new());
+    let mut storage = Redb::open_with(path, options).unwrap();
+    let mut model = Model::new();
     storage.engine().compaction.step_bytes = 100_000;
     write(&mut storage, &mut model, 0..400, Some(0));
     write(&mut storage, &mut model, (0..400).filter(|number| number % 10 != 0), None);
@@ -47,7 +48,8 @@ fn copying(path: &Path) -> (Redb, Model) {
 fn writes_during_a_copy_survive_it_and_a_crash_at_any_step() {
     let directory = tempfile::tempdir().unwrap();
     let [path, copy, crashed] = ["a", "a.compacting", "b"].map(|name| directory.path().join(name));
-    let ((mut storage, mut model), mut rng) = (copying(&path), Rng::from_seed(1));
+    let (mut storage, mut model) = copying(&path);
+    let mut rng = Rng::from_seed(1);
     let before = fs::metadata(&path).unwrap().len();
     for step in 0.. {
         storage.write(&[Write::State { name: StateName(1), value: vec![step].into() }]).unwrap();
@@ -105,7 +107,8 @@ fn damage(path: &Path, text: &[u8], mask: u8) {
 #[cfg(unix)]
 fn uncached(path: &Path, is_reopened: bool) -> (Redb, Key) {
     let open = || Redb::open_with(path, RedbOptions::default().cache_bytes(0)).unwrap();
-    let (mut storage, key) = (open(), Key::new(KeyspaceId::new(1), "alice"));
+    let mut storage = open();
+    let key = Key::new(KeyspaceId::new(1), "alice");
     storage.write(&[Write::Record { key: key.clone(), record: Some("1000".into()) }]).unwrap();
     storage.sync().unwrap();
     if is_reopened {
@@ -144,7 +147,8 @@ fn a_flipped_bit_in_an_open_file_is_corrected() {
 fn damage_to_the_last_sync_is_reported_after_an_idle_node_crashes() {
     let directory = tempfile::tempdir().unwrap();
     let [path, crashed] = ["a", "b"].map(|name| directory.path().join(name));
-    let (mut storage, key) = (Redb::open(&path).unwrap(), Key::new(KeyspaceId::new(1), "alice"));
+    let mut storage = Redb::open(&path).unwrap();
+    let key = Key::new(KeyspaceId::new(1), "alice");
     storage
         .write(&[Write::Record { key, record: Some("1000".into()) }])
         .and_then(|()| storage.sync())

@@ -182,7 +182,8 @@ impl<'a> Counter<'a, '_> {
 
     /// The keys of a map are data, unlike the names of a struct.
     fn map(&mut self, path: Option<u64>) -> Result<bool> {
-        let (mut fields, mut has_data) = (Vec::new(), false);
+        let mut fields = Vec::new();
+        let mut has_data = false;
         while !self.reader.skip(END) {
             let (name, sample) = self.entry(path)?;
             has_data |= sample.has_data || !sample.is_field;
@@ -208,17 +209,19 @@ impl<'a> Counter<'a, '_> {
 
     /// A struct with `flatten` is stored as a map, so any text may be a field's name. It is no part of a path, though.
     fn entry(&mut self, path: Option<u64>) -> Result<(Option<&'a str>, Sample)> {
-        let (name_at, is_field, key) = (self.offset(), self.reader.is_at_name(), self.reader.token()?);
+        let name_at = self.offset();
+        let is_field = self.reader.is_at_name();
+        let key = self.reader.token()?;
         let name =
             if let Token::Text(name) = key { Some(name) } else { self.rest(key, path).map(|_| None)? };
         let path = path.filter(|path| name.is_none_or(|name| !self.left_out.contains(&(*path, name))));
         let step = name.filter(|_| is_field).unwrap_or_default();
-        let (start, is_unit_variant) = (self.offset(), self.reader.is_at_name());
+        let start = self.offset();
+        let is_unit_variant = self.reader.is_at_name();
         self.depth += 1;
-        let (inner, token) = (
-            path.map(|path| if step == NEWTYPE { path } else { xxh3_64_with_seed(step.as_bytes(), path) }),
-            self.reader.token()?,
-        );
+        let inner =
+            path.map(|path| if step == NEWTYPE { path } else { xxh3_64_with_seed(step.as_bytes(), path) });
+        let token = self.reader.token()?;
         let tag = if let Token::Text(text) = token { xxh3_64(text.as_bytes()) } else { 0 };
         let has_data = self.rest(token, inner)?;
         self.depth -= 1;

@@ -59,7 +59,8 @@ struct Decoder<'de> {
 impl<'de> Decoder<'de> {
     #[inline]
     fn new(input: &'de [u8], depth_max: usize, dropped: Dropped, in_order: bool) -> Self {
-        let (reader, depth) = (Reader::new(input), Depth::new(depth_max));
+        let reader = Reader::new(input);
+        let depth = Depth::new(depth_max);
         Self { reader, depth, text: "", in_order, dropped, ignored: None, is_doubtful: false }
     }
 

@@ -48,7 +48,8 @@ impl Digest {
 
     #[inline]
     fn integer(kind: Kind, magnitude: u128) -> Self {
-        let (high, low) = ((magnitude >> 64) as u64, magnitude as u64);
+        let high = (magnitude >> 64) as u64;
+        let low = magnitude as u64;
         Self::new(kind, if high == 0 { low } else { chain(mix(high), low) }, magnitude == 0)
     }
 

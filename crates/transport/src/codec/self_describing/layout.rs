@@ -24,7 +24,8 @@ use super::filler::Filler;
 
 pub(super) fn of<T: DeserializeOwned>(version: u32) -> u64 {
     let mut hash = Fingerprint::default();
-    let (mut paths, mut expanded) = (vec![Vec::new()], BTreeSet::new());
+    let mut paths = vec![Vec::new()];
+    let mut expanded = BTreeSet::new();
     while let Some(path) = paths.pop() {
         let node = probe::<T>(&path, Fill::StandardTypes);
         hash.write_u8(node.kind as u8);

@@ -30,7 +30,8 @@ pub(super) fn find(
     user_type: UserType<'_>,
     dropped: &mut Dropped,
 ) -> Result<()> {
-    let (mut unread, mut read) = (BTreeSet::new(), BTreeSet::new());
+    let mut unread = BTreeSet::new();
+    let mut read = BTreeSet::new();
     let emptiness = Emptiness::under(dropped.schema);
     let before = Census::of(stored, &unread, emptiness)?;
     let after = Census::of(kept, &unread, emptiness)?;
@@ -128,7 +129,8 @@ impl<'a> Comparison<'a> {
     /// Notes the field if it is lost. Returns whether its content is kept.
     fn examine(&self, site @ (path, name): Site<'a>, dropped: &mut Dropped) -> bool {
         let Self { before, after, .. } = self;
-        let (tally, (count, with_data)) = (&before.sites[&site], after.counts(site));
+        let tally = &before.sites[&site];
+        let (count, with_data) = after.counts(site);
         if self.may_have_moved(site, tally).any(|sample| self.has_no_effect(sample)) {
             dropped.note(name);
             return false;
@@ -182,7 +184,8 @@ impl<'a> Comparison<'a> {
     /// A copy of the stored value in which no usual type accepts this field. It wraps the field's value instead of replacing it,
     /// because later bytes may refer to the names in it.
     fn spoil(&self, Sample { value, .. }: &Sample) -> Vec<u8> {
-        let (head, tail) = (&self.stored[..value.start], &self.stored[value.end..]);
+        let head = &self.stored[..value.start];
+        let tail = &self.stored[value.end..];
         [head, &NO_TYPE[..3], &self.stored[value.clone()], &NO_TYPE[3..], tail].concat()
     }
 
@@ -208,8 +211,10 @@ impl<'a> Comparison<'a> {
     /// Whether the type would read the value under this name. The stored name becomes the value of an unknown field, so there is no
     /// answer for a struct that refuses those.
     fn fits(&self, sample: &Sample, name: &str) -> Option<bool> {
-        let (head, tail) = (&self.stored[..sample.name_at], &self.stored[sample.value.start..]);
-        let (unknown, old_name) = (text(""), &self.stored[sample.name_at..sample.value.start]);
+        let head = &self.stored[..sample.name_at];
+        let tail = &self.stored[sample.value.start..];
+        let unknown = text("");
+        let old_name = &self.stored[sample.name_at..sample.value.start];
         let decodes = |inserted: &[u8]| {
             (self.user_type.decodes)(&[head, &unknown, old_name, &text(name), inserted, tail].concat())
         };

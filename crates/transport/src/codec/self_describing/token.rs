@@ -321,7 +321,8 @@ impl<'a> Reader<'a> {
 
     /// Whether a struct with this first field is next, possibly inside `Some`. It consumes nothing.
     pub(super) fn is_at_struct_with(&mut self, field: &str) -> bool {
-        let (input, names) = (self.input, self.names.len());
+        let input = self.input;
+        let names = self.names.len();
         self.skip(SOME);
         let is_found = self.skip(MAP)
             && self.is_at_name()

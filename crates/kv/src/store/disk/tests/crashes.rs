@@ -73,9 +73,11 @@ fn repeated_power_losses_keep_each_finished_write_and_raise_no_alarm() {
     for seed in seeds(1) {
         let mut model = Model::new(seed);
         drop(model.open());
-        let (mut image, mut digests) = (fs::read(&model.path).unwrap(), vec![0]);
+        let mut image = fs::read(&model.path).unwrap();
+        let mut digests = vec![0];
         for _ in 0..12 {
-            let (damage, rng) = (Damage::of(&model.path), &mut model.rng);
+            let damage = Damage::of(&model.path);
+            let rng = &mut model.rng;
             let syncs_left = [rng.index(4), rng.index(32)][rng.index(3).min(1)];
             let contents = Contents {
                 current: image.clone(),
@@ -119,8 +121,8 @@ fn repeated_power_losses_keep_each_finished_write_and_raise_no_alarm() {
 fn an_interrupted_migration_starts_again() {
     let mut model = Model::new(1);
     drop(model.filled());
-    let (new, [partial, link]) =
-        (fs::read(&model.path).unwrap(), ["partial", "link"].map(|it| model.path.with_extension(it)));
+    let new = fs::read(&model.path).unwrap();
+    let [partial, link] = ["partial", "link"].map(|it| model.path.with_extension(it));
     for length in [0, 5000, new.len() / 2, new.len()] {
         model.write_format_1();
         let old = fs::read(&model.path).unwrap();
@@ -135,8 +137,8 @@ fn an_interrupted_migration_starts_again() {
 fn an_interrupted_repair_can_be_repeated() {
     let mut model = Model::new(1);
     drop(model.filled());
-    let (damaged, aside) =
-        (fs::read(&model.path).unwrap()[..9000].to_vec(), model.path.with_extension("damaged-1"));
+    let damaged = fs::read(&model.path).unwrap()[..9000].to_vec();
+    let aside = model.path.with_extension("damaged-1");
     fs::write(&model.path, &damaged).unwrap();
     let snapshot = model.memory.snapshot();
     // During the restore, and before its commit.

@@ -11,7 +11,8 @@ fn after_any_damage_each_answer_is_right_or_reports_corruption_and_a_restore_hea
         for _ in 0..2 {
             model.apply(&mut store, 50).and_then(|()| flush(&mut store)).unwrap();
         }
-        let (harm, mut is_verified) = (Harm::ALL[[0, 0, 0, 0, 1, 1, 2, 3][seed as usize % 8]], false);
+        let harm = Harm::ALL[[0, 0, 0, 0, 1, 1, 2, 3][seed as usize % 8]];
+        let mut is_verified = false;
         // The store is running, has crashed, or has stopped.
         if seed % 3 == 0 {
             harm.apply(&model.path, &mut model.rng);

@@ -20,7 +20,8 @@ impl Task {
                 current.push(Disagreement { node, theirs, ours });
             }
         }
-        let (node, group) = (self.config.node, self.config.group);
+        let node = self.config.node;
+        let group = self.config.group;
         for disagreement in current.iter().filter(|it| !board.disagreements.contains(it)) {
             tracing::warn!(%node, group, "{disagreement}");
         }
@@ -42,7 +43,8 @@ pub(super) fn wanted_voters(theirs: &Introduction, own: &Seed) -> usize {
 ///
 /// `None` stands for a member whose wish is not known. It could be any higher number.
 pub(super) fn target(current: usize, own: usize, others: impl Iterator<Item = Option<usize>>) -> usize {
-    let (mut lowest, mut highest) = (own, own);
+    let mut lowest = own;
+    let mut highest = own;
     for wanted in others {
         lowest = lowest.min(wanted.unwrap_or(own));
         highest = highest.max(wanted.unwrap_or(usize::MAX));

@@ -214,7 +214,8 @@ mod tests {
                 is_changing: false,
                 condition: if is_dead && id > 0 { Condition::Dead } else { Condition::Stable },
             };
-            let (mut members, mut leader) = (Vec::from_iter((0..).zip(nodes).map(member)), NodeId::new(0));
+            let mut members = Vec::from_iter((0..).zip(nodes).map(member));
+            let mut leader = NodeId::new(0);
             prop_assume!(has_majority(&members));
             let alive = Vec::from_iter(members.iter().filter(|it| it.condition == Condition::Stable).cloned());
             settle(&mut leader, target, &mut members);

@@ -30,7 +30,9 @@ impl Task {
         let patience = if first.status.term > 0 { self.seed.stale_max } else { Duration::ZERO };
         let listens_until = Instant::now() + patience.max(self.config.bootstrap_wait).min(PATIENCE_MAX);
         self.shared.lock().was_voter = first.status.voter;
-        let (mut listed, mut searches, mut searched) = (Listed::default(), 0, Instant::now());
+        let mut listed = Listed::default();
+        let mut searches = 0;
+        let mut searched = Instant::now();
         // The nodes that the latest search has found behind the seed.
         let mut found = Vec::new();
         loop {
@@ -113,12 +115,14 @@ impl Task {
         let Some(address) = recorded.filter(|_| self.shared.lock().own.address.is_empty()) else { return };
         if let Answer::Itself = self.meet(address.clone()).await {
             let board = &mut *self.shared.lock();
-            (board.own.address, board.has_moved) = (address, false);
+            board.own.address = address;
+            board.has_moved = false;
         }
     }
 
     async fn search(&self, listed: &mut Listed) -> Findings<Introduction> {
-        let (names, stale_max) = (&self.seed.addresses, self.seed.stale_max);
+        let names = &self.seed.addresses;
+        let stale_max = self.seed.stale_max;
         self.shared.lock().without_group.clear();
         let findings = listed.search(&*self.transport, names, stale_max, |address| self.meet(address)).await;
         let leader = {

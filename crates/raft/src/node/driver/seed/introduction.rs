@@ -53,7 +53,9 @@ impl Introduction {
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, Error> {
         let mut reader = Reader::<_, Error>::new(bytes);
         let [VERSION, flags, size, priority] = reader.array()? else { return Err(Error::Field("version")) };
-        let (instance, view, leader) = (Instance::decode(reader.u64()?), reader.u64()?, reader.u64()?);
+        let instance = Instance::decode(reader.u64()?);
+        let view = reader.u64()?;
+        let leader = reader.u64()?;
         let mut text = || {
             let len = reader.u16()?;
             let text = std::str::from_utf8(reader.bytes(len.into())?).ok();
@@ -61,11 +63,14 @@ impl Introduction {
                 .map(str::to_owned)
                 .ok_or(Error::Field("text"))
         };
-        let (address, zone, leader_address) = (text()?, text()?, text()?);
+        let address = text()?;
+        let zone = text()?;
+        let leader_address = text()?;
         let voters = if flags & 16 != 0 { Some(reader.u8()?) } else { None };
         let leader = (flags & 4 != 0).then(|| (leader.into(), leader_address));
-        let (has_seen_cluster, wants_to_join, settles_caller) =
-            (flags & 1 != 0, flags & 2 != 0, flags & 8 != 0);
+        let has_seen_cluster = flags & 1 != 0;
+        let wants_to_join = flags & 2 != 0;
+        let settles_caller = flags & 8 != 0;
         Ok(Self {
             size,
             priority,

@@ -68,14 +68,15 @@ impl Leader {
     }
 
     pub(super) fn observe(&mut self, report: &Report, overview: &Overview, window: Duration) {
-        let (now, configuration) = (Instant::now(), &report.configuration);
+        let now = Instant::now();
+        let configuration = &report.configuration;
         self.counted =
             overview.counted.iter().filter(|(_, ago)| **ago < window).map(|(node, _)| *node).collect();
         self.timers.retain(|node, _| configuration.members.contains(*node));
         for node in configuration.members.keys() {
             let replica = report.replicas.get(node).filter(|replica| replica.lag.is_some());
-            let (timers, is_stalled) =
-                (self.timers.entry(*node).or_default(), overview.stalled.contains(node));
+            let timers = self.timers.entry(*node).or_default();
+            let is_stalled = overview.stalled.contains(node);
             let lag = replica.filter(|replica| !replica.caught_up).and_then(|replica| replica.lag);
             timers.backlog =
                 lag.map(|lag| Backlog::next(timers.backlog, overview.status.commit, lag, window));
@@ -109,7 +110,8 @@ impl Leader {
         report: &Report,
         board: &mut Board,
     ) -> Option<(Action, Reason)> {
-        let (settings, members) = (seed.autopilot.unwrap_or_default(), &report.configuration.members);
+        let settings = seed.autopilot.unwrap_or_default();
+        let members = &report.configuration.members;
         // A wish to join from before a removal must not undo it. A node that still wants to join says so again.
         let previous = self.members.replace(members.keys().copied().collect());
         for (node, (_, theirs)) in &mut board.heard {

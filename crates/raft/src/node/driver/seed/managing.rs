@@ -16,7 +16,9 @@ use crate::types::seed::Decision;
 impl Task {
     /// Keeps the transport's addresses current and, on a leader, carries out one decision after another.
     pub(super) async fn manage_members(&self) -> Option<()> {
-        let (mut leader, mut contacts, mut foreign) = (Leader::default(), BTreeSet::new(), None);
+        let mut leader = Leader::default();
+        let mut contacts = BTreeSet::new();
+        let mut foreign = None;
         loop {
             let overview = self.overview().await?;
             self.update_contacts(&overview, &mut contacts);
@@ -32,7 +34,8 @@ impl Task {
 
     /// `contacts` are the nodes that the transport keeps connections to on this node's behalf.
     fn update_contacts(&self, overview: &Overview, contacts: &mut BTreeSet<NodeId>) {
-        let (board, members) = (&mut *self.shared.lock(), &overview.members);
+        let board = &mut *self.shared.lock();
+        let members = &overview.members;
         for (node, theirs) in
             board.recent(self.seed.interval).filter(|(_, theirs)| !theirs.address.is_empty())
         {
