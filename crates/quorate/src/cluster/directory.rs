@@ -66,7 +66,9 @@ impl Directory {
             let replica =
                 (group <= SHARDED_METADATA).then(|| Replica::read(log.group(group), false).ok()).flatten();
             if replica.as_ref().and_then(|replica| replica.name).is_some_and(|name| name != cluster) {
-                return Err("its data belongs to a cluster with another name".into());
+                return Err("its data belongs to a cluster with another name, and was not changed; use that name or an \
+                            empty directory, or rename a copy with `quorate-admin clone`"
+                    .into());
             }
             filled_groups.extend(replica.is_none_or(|replica| replica.last.index > 0).then_some(group));
         }

@@ -153,7 +153,9 @@ impl Responder {
     fn application(&self) -> Result<&Application, Failure> {
         self.application
             .as_ref()
-            .ok_or_else(|| Code::Refused.because("this server allows only administration"))
+            .ok_or_else(|| Code::Refused.because(
+                "this server allows only administration: its state machine takes no commands or queries from clients"
+            ))
     }
 
     /// Whether a client in this process may call [`propose`](Self::propose), and so skip the encoding of the response.
