@@ -1,6 +1,6 @@
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -109,7 +109,8 @@ use crate::{
 ///     that peer reachable. [`has_peer_address`](Self::has_peer_address) is then true, until
 ///     [`remove_peer_address`](Self::remove_peer_address).
 /// 22. [`dial`](Self::dial) of a peer's advertised address returns the peer's ID and makes the peer reachable. A dial ends
-///     even if no node answers. A dial of the node's own address fails with any error, or returns the local ID.
+///     even if no node answers. A dial of the node's own address returns the local ID,
+///     [`Refusal::Itself`](crate::Refusal::Itself), [`AddressError::Unreachable`] or [`AddressError::Invalid`].
 ///
 /// ## Throughput
 ///
@@ -367,12 +368,19 @@ pub trait Transport: Send + Sync + 'static {
 
     /// Returns whether the transport supports [`dial`](Self::dial), without I/O. Whatever takes a seed checks this at its start.
     ///
-    /// The default is true if this transport, or one that it [wraps](Self::wrapped), implements `dial`. Override it only if
-    /// your `dial` can return [`AddressError::Unsupported`].
+    /// The default is true if this transport, or one that it [wraps](Self::wrapped), implements `dial`. To find that out, it calls
+    /// `dial` with the [`advertised_address`](Self::advertised_address), or else with an empty one. The body of an `async fn` does
+    /// not run. Override it if your `dial` can return [`AddressError::Unsupported`], or acts before its future is polled.
     fn can_dial(&self) -> bool {
-        // The future is not polled, so nothing is dialled. That of an `async fn` holds its arguments, and so is never
-        // zero-sized as `NoDial` is.
-        size_of_val(&*self.dial("")) > 0
+        let address = self.advertised_address().unwrap_or_default();
+        let mut dialling = self.dial(&address);
+        // A future with state is not `NoDial`, and polling it would start I/O. That of an `async fn` always has state.
+        if size_of_val(&*dialling) > 0 {
+            return true;
+        }
+        // Only the transport's own answer is a reason to refuse it.
+        let answer = dialling.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+        !matches!(answer, Poll::Ready(Err(AddressError::Unsupported)))
     }
 
     /// Returns the transport that this one wraps. The other provided methods then forward to it instead of returning their defaults,

@@ -1,7 +1,9 @@
 //! What the kit reports about incomplete transports, in each revision.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -106,6 +108,68 @@ async fn can_dial_follows_dial_through_wrappers() {
     assert!(matches!(error, AddressError::Unsupported) && error.to_string().contains("`Transport::dial`"));
     #[cfg(feature = "faulty")]
     assert!(!quorate_transport::Faulty::new(Arc::new(outer), 1).can_dial());
+}
+
+/// Has a `dial` without `async fn`, which checks the address at once and returns a zero-sized future.
+struct PointToPoint(MemoryTransport);
+
+struct OnlyPeer;
+
+impl Future for OnlyPeer {
+    type Output = Result<NodeId, AddressError>;
+
+    fn poll(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Self::Output> {
+        Poll::Ready(Ok(NodeId::new(2)))
+    }
+}
+
+#[async_trait]
+impl Transport for PointToPoint {
+    fn local(&self) -> &NodeIdentity {
+        self.0.local()
+    }
+
+    fn try_send(&self, to: NodeId, message: Message) -> Result<(), SendError> {
+        self.0.try_send(to, message)
+    }
+
+    async fn call(&self, to: NodeId, message: Message) -> Result<Bytes, CallError> {
+        self.0.call(to, message).await
+    }
+
+    fn register(
+        &self,
+        protocol: ProtocolId,
+        handler: Arc<dyn Handler>,
+    ) -> Result<Registration, RegisterError> {
+        self.0.register(protocol, handler)
+    }
+
+    fn advertised_address(&self) -> Option<String> {
+        self.0.advertised_address()
+    }
+
+    fn dial<'life0, 'life1, 'async_trait>(
+        &'life0 self,
+        address: &'life1 str,
+    ) -> Pin<Box<dyn Future<Output = Result<NodeId, AddressError>> + Send + 'async_trait>>
+    where
+        'life0: 'async_trait,
+        'life1: 'async_trait,
+        Self: 'async_trait,
+    {
+        assert!(address.starts_with("memory:"), "{address:?} is no address");
+        Box::pin(OnlyPeer)
+    }
+}
+
+#[tokio::test]
+async fn a_dial_that_is_written_by_hand_is_not_taken_for_the_default() {
+    let transport = PointToPoint(MemoryNetwork::new(ClusterId::new(1)).join(NodeId::new(1)));
+    assert!(transport.can_dial());
+    let outer = Wrapper::forwarding(transport);
+    assert!(outer.can_dial());
+    assert_eq!(outer.dial("memory:2").await.unwrap(), NodeId::new(2));
 }
 
 /// The clock is real, so a kit that gave the busy threads a time slice for each of thousands of yields would time out.

@@ -89,6 +89,11 @@ impl Directory {
         markers(&self.path)
     }
 
+    /// Whether any service has had data here.
+    pub(super) fn has_data(&self) -> io::Result<bool> {
+        Ok(!self.filled_groups().is_empty() || !self.markers()?.is_empty())
+    }
+
     pub(super) fn is_pending(&self, service: &str) -> bool {
         self.path.join(format!("{service}{PENDING}")).exists()
     }

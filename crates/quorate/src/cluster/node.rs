@@ -142,7 +142,7 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// As for `start`, and if `connect` fails, or its transport has other IDs or lacks `dial`.
+    /// As for `start`. Also if `connect` fails, if its transport has other IDs, or if it lacks `dial` and the node has no data.
     pub async fn start_with<F, E>(
         config: Config,
         connect: impl FnOnce(ClusterId, NodeId) -> F,
@@ -174,7 +174,10 @@ impl Cluster {
             );
             return Err(Error::start("the transport", text));
         }
-        require_dial(&*transport).map_err(|error| Error::start("the transport", error))?;
+        // A member may still reach its peers by their IDs and recorded addresses.
+        if !directory.has_data().map_err(|error| Error::start("the directory", error))? {
+            require_dial(&*transport).map_err(|error| Error::start("the transport", error))?;
+        }
         Self::assemble(config, Resources { directory, transport }, None).await
     }
 

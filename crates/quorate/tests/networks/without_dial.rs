@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use quorate::cluster::{Client, Cluster, Config};
+use futures_util::future::join_all;
+use quorate::cluster::{Client, Cluster, Config, Handle};
 use quorate::membership::{self, Membership};
 use quorate::raft::{self, Node, storage::Memory};
 use quorate::replication::quorum::{self, MemoryStorage, Store};
@@ -103,4 +104,34 @@ async fn raft_with_a_list_of_members_needs_no_dial() {
     let transport = bare(ClusterId::new(1), ONE);
     let node = Node::start(config, Memory::new(1), Counter::<true>::default(), transport).await.unwrap();
     assert_eq!(soon(node.propose(2)).await.unwrap(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_with_stored_members_restarts_without_dial() {
+    let directory = tempfile::tempdir().unwrap();
+    let start = async |network: &MemoryNetwork, id: u64, has_dial: bool| {
+        let mut config = Config::new("test", directory.path().join(id.to_string()), SEED, "");
+        config.node = Some(NodeId::new(id));
+        let inner = network.join(NodeId::new(id));
+        let transport: Arc<dyn Transport> = if has_dial {
+            Arc::new(inner)
+        } else {
+            Arc::new(Bare { address: inner.advertised_address(), inner })
+        };
+        let connect = async |_, _| Ok::<_, Infallible>(transport);
+        let cluster = Cluster::start_with(config, connect).await.unwrap();
+        let kv = cluster.kv("kv").await.unwrap();
+        cluster.ready().await.unwrap();
+        (cluster, kv)
+    };
+    for has_dial in [true, false] {
+        let network = MemoryNetwork::new(ClusterId::from_name("test").unwrap());
+        let nodes = soon(join_all((1..=3).map(|id| start(&network, id, has_dial)))).await;
+        let (clusters, stores): (Vec<_>, Vec<_>) = nodes.into_iter().unzip();
+        if has_dial {
+            stores[0].put("key", "value").await.unwrap();
+        }
+        assert_eq!(stores[1].get("key").await.unwrap().unwrap().value, "value");
+        join_all(clusters.iter().map(Handle::shutdown)).await;
+    }
 }

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::handlers::{Answerer, register};
 use super::steps::{PAUSE, after_loss, pair, reach_again};
 use super::{Case, Cluster, Stop, Verdict, cases, ensure};
-use crate::{AddressError, Transport};
+use crate::{AddressError, Refusal, Transport};
 
 pub(super) fn cases() -> Vec<Case> {
     cases![
@@ -102,7 +102,14 @@ async fn a_dial_of_the_own_address_finds_no_peer(cluster: &mut dyn Cluster) -> V
         Ok(found) if found != one.local().node => {
             Err(format!("a dial of the node's own address returned node {found}").into())
         }
-        _ => Ok(()),
+        Ok(_)
+        | Err(AddressError::Refused { refusal: Refusal::Itself, .. })
+        | Err(AddressError::Unreachable { .. } | AddressError::Invalid { .. }) => Ok(()),
+        // A node with a seed would wait for an answer from its own address.
+        Err(error) => {
+            Err(format!("a dial of the node's own address must return `Refusal::Itself`, not: {error}")
+                .into())
+        }
     }
 }
 

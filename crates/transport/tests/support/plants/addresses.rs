@@ -4,7 +4,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use quorate_transport::{AddressError, Handler, Incoming, NodeId, NodeIdentity, Transport};
+use quorate_transport::{
+    AddressError, ClusterId, Handler, Incoming, NodeId, NodeIdentity, Refusal, Transport,
+};
 use tokio::time::{Instant, sleep_until};
 
 use super::super::broken::{End, Hooks, locked};
@@ -16,6 +18,7 @@ pub(crate) fn plants() -> Vec<Plant> {
         plant(21, "stores another address", fresh::<StoresAnotherAddress>),
         plant(22, "forgets the node that it has dialled", fresh::<ForgetsDialled>),
         plant(22, "never ends a failing dial", fresh::<DialsForever>),
+        plant(22, "takes itself for another cluster", fresh::<DisownsItself>),
         plant(23, "takes 20 ms for each message", fresh::<OneAtATime>),
     ]
 }
@@ -60,6 +63,19 @@ impl Hooks for DialsForever {
             Ok(node) => Ok(node),
             Err(_) => std::future::pending().await,
         }
+    }
+}
+
+#[derive(Default)]
+struct DisownsItself;
+
+#[async_trait]
+impl Hooks for DisownsItself {
+    async fn dial(&self, end: &End, address: &str) -> Result<NodeId, AddressError> {
+        if end.inner.advertised_address().as_deref() == Some(address) {
+            return Err(AddressError::refused(address, Refusal::WrongCluster { theirs: ClusterId::new(0) }));
+        }
+        end.inner.dial(address).await
     }
 }
 
