@@ -148,14 +148,16 @@ fn refusals<Writer: Record, Reader: Record>(written_by: u32, read_by: u32) -> Ve
     let mut refusals = Vec::new();
     for seed in 0..CASES {
         let state = layout::<Writer>(&mut Rng::from_seed(seed));
-        let (bytes, author) = CODEC.encode_with_author(&state, written_by, Schema::exact()).unwrap();
+        let (bytes, author) =
+            CODEC.encode_with_author(&state, written_by, Schema::exact()).expect("the state encodes");
         let mut dropped = Dropped::new(Schema::exact());
         dropped.is_upgrade = read_by > written_by;
         dropped.author = Some(Box::new(author));
         dropped.read_by(read_by);
-        CODEC.decode_noting::<Layouts<Reader>>(&bytes, &mut dropped).unwrap();
+        CODEC.decode_noting::<Layouts<Reader>>(&bytes, &mut dropped).expect("the state decodes");
         if let Err(refusal) = dropped.check() {
-            refusals.push(format!("{}: {refusal}", serde_json::to_string(&state).unwrap()));
+            refusals
+                .push(format!("{}: {refusal}", serde_json::to_string(&state).expect("the state is JSON")));
         }
     }
     refusals
