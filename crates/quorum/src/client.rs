@@ -17,11 +17,6 @@
 //! }
 //! ```
 
-mod call;
-mod error;
-mod nodes;
-pub(crate) mod protocol;
-
 use std::fmt;
 use std::sync::Arc;
 
@@ -29,14 +24,13 @@ use quorate_core::InvalidConfig;
 use quorate_storage::KeyspaceId;
 use quorate_transport::{ProtocolId, Transport};
 
-pub use self::error::ClientError;
-use self::nodes::Nodes;
-use crate::crdt::{Counter, DataType, Map, Set};
-use crate::keyspace::{Causal, Kind, LastWriter, Manner, Register};
+use crate::store::crdt::{Counter, Map, Set};
 use crate::store::handle::{Backend, Handle};
-
-/// The default transport protocol ID on which a store serves clients.
-pub const CLIENT_PROTOCOL: ProtocolId = ProtocolId::new(0x0024);
+use crate::store::remote::Connection;
+pub use crate::store::remote::{CLIENT_PROTOCOL, ClientError};
+use crate::store::{Causal, LastWriter, Register};
+use crate::types::crdt::DataType;
+use crate::types::keyspace::{Kind, Manner};
 
 /// A connection to the nodes of a leaderless store. Clones share it.
 ///
@@ -52,7 +46,7 @@ pub const CLIENT_PROTOCOL: ProtocolId = ProtocolId::new(0x0024);
 #[doc(alias = "remote")]
 #[derive(Clone)]
 pub struct Client {
-    nodes: Arc<Nodes>,
+    connection: Connection,
 }
 
 impl Client {
@@ -89,7 +83,7 @@ impl Client {
                 ));
             }
         }
-        Ok(Self { nodes: Arc::new(Nodes::new(transport, protocol, seeds)) })
+        Ok(Self { connection: Connection::new(transport, protocol, seeds) })
     }
 
     /// Returns a handle to a last-writer-wins keyspace, by its name or ID.
@@ -109,8 +103,8 @@ impl Client {
 
     /// Returns a handle to a keyspace of linearizable registers with compare-and-set.
     #[cfg(feature = "consensus")]
-    pub fn consensus(&self, keyspace: impl Into<KeyspaceId>) -> crate::keyspace::Consensus {
-        crate::keyspace::Consensus(self.handle(keyspace.into(), Kind::Plain(Manner::Consensus)))
+    pub fn consensus(&self, keyspace: impl Into<KeyspaceId>) -> crate::store::Consensus {
+        crate::store::Consensus(self.handle(keyspace.into(), Kind::Plain(Manner::Consensus)))
     }
 
     /// Returns a handle to a keyspace of sets.
@@ -129,12 +123,12 @@ impl Client {
     }
 
     fn handle(&self, keyspace: KeyspaceId, kind: Kind) -> Handle {
-        Handle::new(Backend::Remote(self.clone()), keyspace, kind)
+        Handle::new(Backend::Remote(self.connection.clone()), keyspace, kind)
     }
 }
 
 impl fmt::Debug for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Client").field("seeds", &self.nodes.seeds).finish_non_exhaustive()
+        self.connection.fmt(f)
     }
 }

@@ -23,13 +23,14 @@ pub use self::log::{HintLog, KeptHint};
 pub use self::memory::HintsInMemory;
 #[cfg(feature = "wal")]
 pub use self::wal::HintsOnDisk;
-use crate::config::HintLimits;
-use crate::io::HintId;
+use crate::types::config::HintLimits;
+pub use crate::types::io::Delivery;
+use crate::types::io::HintId;
 
 /// The hinted-handoff queue, for custom drivers. [`Store`](crate::Store) has one built in.
 ///
-/// It stores hints from [`Output::KeepHint`](crate::Output::KeepHint) and schedules them for
-/// [`Input::Replay`](crate::Input::Replay) within [`HintLimits`]. It probes a replica with one hint, then replays at
+/// It stores hints from [`Output::KeepHint`](crate::protocol::Output::KeepHint) and schedules them for
+/// [`Input::Replay`](crate::protocol::Input::Replay) within [`HintLimits`]. It probes a replica with one hint, then replays at
 /// the configured rate. A rejected hint is retried after five minutes, or dropped if its space is needed.
 ///
 /// `now` is the node's monotonic time. `wall` is the wall clock, which measures a hint's age across restarts.
@@ -92,18 +93,7 @@ enum State {
     Done,
 }
 
-/// The result of replaying a hint.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub enum Delivery {
-    /// The target stored the record. If it no longer replicates the key, a current replica did.
-    Done,
-    /// The target rejected this hint and would do so again: the keyspace is unknown or the record is too large.
-    Refused,
-    /// The target did not answer, or cannot accept hints now.
-    Unanswered,
-}
-
-/// A hint that is due for replay, with the fields of [`Input::Replay`](crate::Input::Replay).
+/// A hint that is due for replay, with the fields of [`Input::Replay`](crate::protocol::Input::Replay).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Due {
     /// The ID to pass to [`Shelf::replayed`].

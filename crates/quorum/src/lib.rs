@@ -71,70 +71,45 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+// The layers, from the bottom up. Each imports only from those before it.
+mod types;
+
+pub mod hints;
+mod replication;
+
+mod maintenance;
+
+mod node;
+
+#[cfg(feature = "driver")]
+mod store;
+
 #[cfg(all(feature = "backup", feature = "procedures"))]
 pub mod admin;
 #[cfg(feature = "driver")]
 pub mod client;
-pub mod config;
-pub mod crdt;
-pub mod error;
-pub mod handle;
-pub mod hints;
-pub mod keyspace;
-pub mod level;
+
+// Public modules that draw on those layers.
+mod api;
 pub mod manual;
+
 #[cfg(feature = "procedures")]
-pub mod procedure;
-pub mod protocol;
-pub mod session;
-pub mod status;
-pub mod view;
-pub mod wire;
+pub use api::procedure;
+pub use api::{crdt, error, handle, keyspace, protocol, session, status};
+pub use types::{config, level, view, wire};
 
-// The other components. Each owns its state and does not know the node.
-mod anti_entropy;
-mod cleanup;
-mod coordinator;
-mod hinted_handoff;
-mod membership;
-mod peers;
-mod record_repair;
-mod replica;
-mod scan;
-mod schedule;
-mod state_transfer;
-mod storage_scan;
-mod sweep;
-mod tombstone_purge;
-
-// Their shared state, their composition and its async API.
-mod context;
-mod node;
-#[cfg(feature = "driver")]
-mod store;
-
-// Types and formats.
-mod envelope;
-mod io;
-mod layout;
-mod message;
-mod operation;
-mod progress;
-mod record;
-mod roster;
-#[cfg(feature = "analysis")]
-mod staleness;
-mod tally;
-mod version;
-
+#[doc(inline)]
 pub use config::Config;
 #[cfg(all(feature = "driver", feature = "procedures"))]
+#[doc(inline)]
 pub use config::Seed;
 #[doc(hidden)]
 pub use config::Start;
+#[doc(inline)]
 pub use keyspace::Keyspace;
 // Some rustdoc versions index the aliases of a re-export only, not those of its item.
 #[doc(alias = "consistency level")]
+#[doc(inline)]
 pub use level::Level;
 pub use quorate_core::{Checkable, ClusterId, NodeId, Schema};
 #[cfg(feature = "driver")]
@@ -148,11 +123,5 @@ pub use store::QUORUM_PROTOCOL;
 pub use store::{Builder, Store};
 #[doc(hidden)]
 pub use view::Member;
+#[doc(inline)]
 pub use view::View;
-
-// Lets the crate's own modules import any public type from the root.
-#[cfg(feature = "procedures")]
-use self::procedure::*;
-use self::{
-    config::*, error::*, hints::*, keyspace::*, level::*, protocol::*, session::*, status::*, view::*,
-};

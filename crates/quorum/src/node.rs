@@ -15,21 +15,24 @@ use std::hash::{Hash, Hasher};
 
 use quorate_core::{Core, Fingerprint, NodeId, StoreId, Time};
 
-use super::context::Ctx;
-use super::context::metadata::Leftovers;
-use super::coordinator::Coordinator;
-use super::envelope::compat;
-use super::hinted_handoff::HintedHandoff;
-use super::membership::Membership;
-use super::peers::Peers;
 #[cfg(feature = "procedures")]
-use super::procedure::Procedures;
-use super::replica::{Job, Replica};
-use super::scan::Scans;
-use super::state_transfer::{StateTransfer, TransferSource};
-use super::storage_scan::{Maintenance, Offers, StorageScan};
-use super::sweep::Sweep;
-use crate::{Epoch, Input, Output, Progress, View};
+use crate::maintenance::procedure::Procedures;
+use crate::maintenance::state_transfer::{StateTransfer, TransferSource};
+use crate::maintenance::storage_scan::{Maintenance, Offers, StorageScan};
+use crate::maintenance::sweep::Sweep;
+use crate::replication::context::Ctx;
+use crate::replication::context::metadata::Leftovers;
+use crate::replication::coordinator::Coordinator;
+use crate::replication::hinted_handoff::HintedHandoff;
+use crate::replication::membership::Membership;
+use crate::replication::peers::Peers;
+use crate::replication::replica::{Job, Replica};
+use crate::replication::scan::Scans;
+use crate::types::envelope::compat;
+use crate::types::io::{Input, Output};
+use crate::types::message::Epoch;
+use crate::types::progress::Progress;
+use crate::types::view::View;
 
 /// One leaderless node as a sans-IO state machine. Most applications use `Store`, which runs it on Tokio.
 ///
@@ -135,7 +138,7 @@ impl Node {
 
     /// Recent replica response times measured by this node.
     #[cfg(feature = "analysis")]
-    pub fn answer_times(&self) -> &crate::AnswerTimes {
+    pub fn answer_times(&self) -> &crate::types::staleness::AnswerTimes {
         self.coordinator.answer_times()
     }
 
@@ -209,13 +212,15 @@ impl Node {
         &mut self,
         from: quorate_storage::Key,
         limit: usize,
-        level: crate::Level,
+        level: crate::types::level::Level,
         deadline: Time,
     ) -> u64 {
         self.scans.start(&mut self.cx, from, limit, level, deadline)
     }
 
-    pub(crate) fn finished_lists(&mut self) -> Vec<(u64, Result<super::scan::listing::Keys, crate::Error>)> {
+    pub(crate) fn finished_lists(
+        &mut self,
+    ) -> Vec<(u64, Result<crate::replication::scan::listing::Keys, crate::types::error::Error>)> {
         self.scans.take_finished()
     }
 }
@@ -227,7 +232,7 @@ impl Node {
         &self,
         view: &View,
         waited: std::time::Duration,
-    ) -> Option<Result<(), crate::Error>> {
+    ) -> Option<Result<(), crate::types::error::Error>> {
         self.membership.outcome(&self.cx, &self.peers, view, waited)
     }
 
@@ -236,7 +241,7 @@ impl Node {
     }
 
     /// The known addresses of nodes. Add this node's own, and a seed's, before the first input.
-    pub(crate) fn addresses(&mut self) -> &mut super::peers::Addresses {
+    pub(crate) fn addresses(&mut self) -> &mut crate::types::envelope::addresses::Addresses {
         &mut self.peers.addresses
     }
 
@@ -348,7 +353,7 @@ impl Core for Node {
 
 #[cfg(test)]
 impl Node {
-    pub(super) fn anti_entropy(&self) -> (&super::anti_entropy::AntiEntropy, &Ctx) {
+    pub(super) fn anti_entropy(&self) -> (&crate::maintenance::anti_entropy::AntiEntropy, &Ctx) {
         (&self.maintenance.anti_entropy, &self.cx)
     }
 }

@@ -29,6 +29,7 @@ mod host;
 #[cfg(feature = "metrics")]
 mod metrics;
 mod outage;
+pub(crate) mod remote;
 #[cfg(feature = "scan")]
 pub(crate) mod scan;
 mod seeds;
@@ -55,17 +56,18 @@ use self::host::{Request, StoreHost};
 #[cfg(feature = "consensus")]
 pub use self::keyspaces::consensus::{Changed, Consensus};
 pub use self::keyspaces::{Causal, LastWriter, Register, Siblings};
+use self::remote::ClientError;
 pub use self::session::Session;
 pub use self::start::{Builder, QUORUM_PROTOCOL};
 #[cfg(feature = "typed")]
 pub use self::typed::{Merge, Typed};
-use crate::client::ClientError;
-use crate::io::Event;
-use crate::keyspace::{Keyspace, Manner};
 use crate::node::Status;
 use crate::node::fitness::CLOCK_AHEAD;
-use crate::view::View;
-use crate::{Error, Progress};
+use crate::types::error::Error;
+use crate::types::io::Event;
+use crate::types::keyspace::{Keyspace, Manner};
+use crate::types::progress::Progress;
+use crate::types::view::View;
 
 /// A running node of a leaderless (Dynamo-style) key-value store. Clones share the node.
 ///
@@ -97,7 +99,7 @@ pub(crate) struct Shared {
     pub(crate) view: watch::Receiver<View>,
     pub(crate) is_ready: watch::Receiver<bool>,
     #[cfg(feature = "analysis")]
-    pub(crate) times: watch::Receiver<crate::AnswerTimes>,
+    pub(crate) times: watch::Receiver<crate::types::staleness::AnswerTimes>,
     pub(crate) progress: watch::Receiver<Progress>,
     #[cfg(feature = "backup")]
     pub(crate) source: quorate_storage::internal::Source,
@@ -257,3 +259,11 @@ impl KeyspaceError {
 }
 
 quorate_core::impl_has_outcome!(KeyspaceError, StoreError);
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_protocol_id_is_frozen() {
+        assert_eq!(super::QUORUM_PROTOCOL.get(), 0x0020);
+    }
+}

@@ -14,8 +14,9 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::wire::{Call, Failure, Report, Request, Response};
 use super::{ADMIN_PROTOCOL, AdminError, BackupFile, ClusterStatus, NodeStatus, Role, backup};
-use crate::procedure::{Completed, MemberChange};
-use crate::{Member, Seed, View};
+use crate::types::config::Seed;
+use crate::types::procedure::{Completed, MemberChange};
+use crate::types::view::{Member, View};
 
 /// Administers a store whose nodes run a [`Server`](super::Server). The [module's page](super) has an example.
 ///

@@ -11,7 +11,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::wire::Failure;
-use crate::Store;
+use crate::store::Store;
 
 /// The node's download. There is one at a time, because the storage keeps one journal.
 pub(super) struct Downloads {

@@ -13,8 +13,8 @@ use quorate_transport::{Access, Body, Incoming, Message, ProtocolId, Status, Tra
 use super::download::Downloads;
 use super::wire::{Call, Failure, Report, Request, Response};
 use super::{ADMIN_PROTOCOL, NodeDetails};
-use crate::Store;
-use crate::procedure::{Completed, ProcedureError};
+use crate::store::Store;
+use crate::types::procedure::{Completed, ProcedureError};
 
 /// Lets an [`Admin`](super::Admin) and `quorate-admin quorum` administer this node. Start one on each node.
 ///

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use quorate_core::{NodeId, Outcome};
 
-use crate::{Member, View};
+use crate::types::view::{Member, View};
 
 /// The members of a store, and what each says about itself.
 #[derive(Clone, PartialEq, Eq, Debug)]

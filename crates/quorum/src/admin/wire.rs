@@ -15,12 +15,12 @@ use quorate_storage::internal::wire::Reader;
 use quorate_transport::{Access, CallError, Lane};
 
 use super::{AdminError, NodeDetails};
-use crate::procedure::{Completed, MemberChange, NewMember};
-use crate::wire::{
+use crate::types::procedure::{Completed, MemberChange, NewMember};
+use crate::types::view::{Member, View, Zone};
+use crate::types::wire::{
     put_bytes, put_key, put_list, put_nodes, put_optional, put_view, read_bytes, read_key, read_nodes,
     read_view,
 };
-use crate::{Member, View, Zone};
 
 /// A request, and the node that should run it. Another node that receives it passes it on.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -4,7 +4,7 @@ use quorate_storage::StorageError;
 
 /// Storage for hints: one consecutively numbered sequence of byte strings per target replica.
 ///
-/// [`HintsInMemory`](crate::HintsInMemory) is volatile; `HintsOnDisk` (feature `wal`) is durable. Calls come from one
+/// [`HintsInMemory`](crate::hints::HintsInMemory) is volatile; `HintsOnDisk` (feature `wal`) is durable. Calls come from one
 /// thread at a time.
 pub trait HintLog: Send + 'static {
     /// Returns all hints, in index order per replica. Called once, before any read or write.

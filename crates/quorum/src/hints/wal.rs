@@ -135,8 +135,8 @@ mod tests {
     use quorate_wal::{Config, CrashFates, SimulatedDisk};
 
     use super::*;
-    use crate::config::HintLimits;
     use crate::hints::Shelf;
+    use crate::types::config::HintLimits;
 
     #[test]
     fn damage_to_the_last_hint_is_reported_after_a_shutdown_or_an_idle_crash() {

@@ -4,14 +4,14 @@ use quorate_core::{NodeId, StoreId};
 use quorate_storage::io::Urgency;
 
 use super::Node;
-use crate::Epoch;
-use crate::context::metadata::Leftovers;
-use crate::membership::message::{Control, Report};
-use crate::membership::{caught_up, roster};
-use crate::state_transfer::send_losses;
+use crate::maintenance::state_transfer::send_losses;
+use crate::replication::context::metadata::Leftovers;
+use crate::replication::membership::{caught_up, roster};
+use crate::types::envelope::control::{Control, Report};
+use crate::types::message::Epoch;
 
 impl Node {
-    /// Tells the node the [length of its hint queue](crate::Shelf::len). Call it about as often as [`Shelf::due`](crate::Shelf::due).
+    /// Tells the node the [length of its hint queue](crate::hints::Shelf::len). Call it about as often as [`Shelf::due`](crate::hints::Shelf::due).
     pub fn report_hints(&mut self, queued: usize) {
         self.handoff.set_queued(queued);
     }

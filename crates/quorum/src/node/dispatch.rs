@@ -7,19 +7,19 @@ use quorate_storage::io::Urgency;
 use quorate_storage::{Key, Scanned};
 
 use super::Node;
-use crate::context::{Asker, Ctx, Deferred};
-use crate::coordinator::{Background, Coordinator, Effect};
-use crate::envelope::{Envelope, Payload};
-use crate::membership::message::Control;
-use crate::membership::roster;
-use crate::message::{Reply, Request};
-use crate::record::{Record, Traits};
-use crate::replica::{Job, Observer, Replica};
-use crate::state_transfer::TransferSource;
-use crate::state_transfer::message::{Exchange, Page, Pull, Scope};
-use crate::state_transfer::takes_incomplete;
-use crate::storage_scan::{Maintenance, StorageScan};
-use crate::{Answer, Ask, Body, Epoch, Message, Refusal, ScanId};
+use crate::maintenance::state_transfer::{TransferSource, takes_incomplete};
+use crate::maintenance::storage_scan::{Maintenance, StorageScan};
+use crate::replication::context::{Asker, Ctx, Deferred};
+use crate::replication::coordinator::{Background, Coordinator, Effect};
+use crate::replication::membership::roster;
+use crate::replication::replica::{Job, Observer, Replica};
+use crate::types::envelope::control::Control;
+use crate::types::envelope::exchange::{Exchange, Page, Pull, Scope};
+use crate::types::envelope::{Envelope, Payload};
+use crate::types::error::Refusal;
+use crate::types::io::ScanId;
+use crate::types::message::{Answer, Ask, Body, Epoch, Message, Reply, Request};
+use crate::types::record::{Record, Traits};
 
 /// The components that follow what happens to the replica's records.
 pub(super) struct Observers<'a> {

@@ -3,10 +3,10 @@
 use quorate_core::Time;
 
 use super::Node;
-use crate::io::STATE_JOINING;
-use crate::procedure::join_watch::was_silent;
-use crate::procedure::joining::Joining;
-use crate::{Completed, Procedure, ProcedureError, ProcedureId};
+use crate::maintenance::procedure::join_watch::was_silent;
+use crate::maintenance::procedure::joining::Joining;
+use crate::types::io::STATE_JOINING;
+use crate::types::procedure::{Completed, Procedure, ProcedureError, ProcedureId};
 
 impl Node {
     /// Starts a procedure. Its result appears in [`finished_procedures`](Self::finished_procedures).
@@ -20,7 +20,7 @@ impl Node {
 
     /// Has the node add itself, if its storage is new or its join has not ended since.
     #[cfg(feature = "driver")]
-    pub(crate) fn join(&mut self, member: crate::Member, is_new: bool) {
+    pub(crate) fn join(&mut self, member: crate::types::view::Member, is_new: bool) {
         self.procedures.seeded = Some(member);
         if self.cx.view.member(member.node).is_none() && (is_new || self.is_joining) {
             self.is_joining = true;

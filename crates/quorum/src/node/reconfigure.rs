@@ -3,14 +3,15 @@
 use quorate_core::{NodeId, StoreId};
 
 use super::Node;
-use crate::context::metadata::Leftovers;
-use crate::envelope::Hello;
-use crate::membership::{check_view, roster};
-use crate::peers::Witness;
-use crate::state_transfer::{Mode, StateTransfer, send_losses};
-use crate::storage_scan::Step;
-use crate::view::PlannedView;
-use crate::{Epoch, Event, Roster, View};
+use crate::maintenance::state_transfer::{Mode, StateTransfer, send_losses};
+use crate::maintenance::storage_scan::Step;
+use crate::replication::context::metadata::Leftovers;
+use crate::replication::membership::{check_view, roster};
+use crate::replication::peers::Witness;
+use crate::types::envelope::Hello;
+use crate::types::io::Event;
+use crate::types::message::{Epoch, Roster};
+use crate::types::view::{PlannedView, View};
 
 /// Whether a view was read from this node's storage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

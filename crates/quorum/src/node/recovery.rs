@@ -19,24 +19,26 @@ use quorate_storage::{Recovered, StateName};
 
 use super::Node;
 use super::reconfigure::Origin;
-use crate::context::losses::Losses;
-use crate::context::metadata::{Leftovers, Standing, Views};
-use crate::context::{Ctx, Outbox};
-use crate::io::{
+use crate::maintenance::state_transfer::{Checkpoint, Lost, StateTransfer};
+use crate::maintenance::storage_scan::Maintenance;
+use crate::replication::context::metadata::{Leftovers, Standing, Views};
+use crate::replication::context::{Ctx, Outbox};
+use crate::replication::membership::Membership;
+use crate::replication::peers::{Marks, Peers, origin};
+use crate::replication::replica::{Counters, Replica};
+use crate::types::config::{Config, Start};
+use crate::types::envelope::addresses::Addresses;
+use crate::types::envelope::control::Votes;
+use crate::types::envelope::losses::Losses;
+use crate::types::io::{
     STATE_ADDRESSES, STATE_CLOCK, STATE_DOTS, STATE_ENCODING, STATE_FEATURES, STATE_FILLING, STATE_FLOOR,
     STATE_JOINING, STATE_LOSSES, STATE_LOST, STATE_MARKS, STATE_ORDINALS, STATE_PLAN, STATE_ROSTER,
     STATE_STANDING, STATE_VIEW, STATE_VOTES,
 };
-use crate::membership::Membership;
-use crate::membership::message::Votes;
-use crate::peers::{Addresses, Marks, Peers, origin};
-use crate::replica::{Counters, Replica};
-use crate::state_transfer::{Checkpoint, Lost, StateTransfer};
-use crate::storage_scan::Maintenance;
-use crate::version::Ordinals;
-use crate::view::{Plan, PlannedView};
-use crate::wire::read_roster;
-use crate::{Config, Epoch, Roster, Start, View};
+use crate::types::message::{Epoch, Roster};
+use crate::types::version::Ordinals;
+use crate::types::view::{Plan, PlannedView, View};
+use crate::types::wire::read_roster;
 
 impl Node {
     /// Creates a node from its recovered state.

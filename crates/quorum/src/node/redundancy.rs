@@ -7,7 +7,7 @@ use quorate_core::{NodeId, Time};
 use quorate_storage::internal::driver::stop_checks::Redundancy;
 
 use super::Node;
-use crate::Member;
+use crate::types::view::Member;
 
 impl Node {
     /// Tells the node which peers have passed the driver's last probe. An idle node has no other sign that a peer is down.

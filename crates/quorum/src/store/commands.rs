@@ -5,11 +5,14 @@ use std::collections::BTreeMap;
 use quorate_core::{Core as _, NodeId, Time};
 use tokio::sync::oneshot::Sender;
 
+use crate::node::Node;
 #[cfg(feature = "scan")]
-use crate::scan::listing::Keys;
+use crate::replication::scan::listing::Keys;
+use crate::types::error::{Error, Refusal};
+use crate::types::io::Input;
 #[cfg(feature = "procedures")]
-use crate::{Completed, Procedure, ProcedureError, ProcedureId};
-use crate::{Error, Input, Node, Refusal, View};
+use crate::types::procedure::{Completed, Procedure, ProcedureError, ProcedureId};
+use crate::types::view::View;
 
 type Reply<T, E = Error> = Sender<Result<T, E>>;
 
@@ -32,7 +35,7 @@ pub(crate) enum Command {
     List {
         from: quorate_storage::Key,
         limit: usize,
-        level: crate::Level,
+        level: crate::types::level::Level,
         within: std::time::Duration,
         reply: Reply<Keys>,
     },

@@ -13,9 +13,9 @@ pub use self::map::Map;
 pub use self::set::Set;
 use super::handle::Handle;
 use super::{KeyspaceError, Store, StoreError};
-use crate::crdt::{DataType, Update};
-use crate::keyspace::Kind;
-use crate::operation::{Action, Done};
+use crate::types::crdt::{DataType, Update};
+use crate::types::keyspace::Kind;
+use crate::types::operation::{Action, Done};
 
 impl Store {
     /// Returns a handle to a keyspace of sets, by its name or ID.

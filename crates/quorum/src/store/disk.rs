@@ -11,7 +11,7 @@ use quorate_storage::{Key, Storage, StorageError, Write};
 
 use super::host::StoreHost;
 use crate::hints::{Due, Shelf};
-use crate::io::{Input, Output};
+use crate::types::io::{Input, Output};
 
 pub(super) struct Disk {
     storage: Box<dyn Storage>,
@@ -24,7 +24,7 @@ pub(super) struct Disk {
     pub(super) hints: SharedHintCounts,
 }
 
-/// The hint figures of [`Progress`](crate::Progress).
+/// The hint figures of [`Progress`](crate::status::Progress).
 #[derive(Clone, Copy, Default)]
 pub(super) struct HintCounts {
     pub(super) queued: usize,

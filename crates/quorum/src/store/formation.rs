@@ -25,10 +25,12 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use self::introduction::{Introduction, QUESTION};
 use super::seeds::{Found, ask_for_view, own_address};
-use crate::envelope::{Payload, compat};
-use crate::membership::message::Control;
-use crate::peers::Addresses;
-use crate::{Member, Seed, Start, View, wire};
+use crate::types::config::{Seed, Start};
+use crate::types::envelope::addresses::Addresses;
+use crate::types::envelope::control::Control;
+use crate::types::envelope::{Payload, compat};
+use crate::types::view::{Member, View};
+use crate::types::wire;
 
 /// What the search shares with the transport's callbacks.
 #[derive(Clone, Default)]

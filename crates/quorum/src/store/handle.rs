@@ -9,12 +9,12 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::host::Request;
+use super::remote::{Connection, protocol};
 use super::{Session, Store, StoreError};
-use crate::client::{Client, protocol};
-use crate::keyspace::Kind;
-use crate::level::{Level, Sloppy};
-use crate::operation::{Action, Context, Done, Failure, Operation, Success};
-use crate::session::Token;
+use crate::types::keyspace::Kind;
+use crate::types::level::{Level, Sloppy};
+use crate::types::operation::{Action, Context, Done, Failure, Operation, Success};
+use crate::types::session::Token;
 
 /// The operation settings that all keyspace handles share.
 #[derive(Clone, Debug)]
@@ -32,7 +32,7 @@ pub(crate) struct Handle {
 #[derive(Clone, Debug)]
 pub(crate) enum Backend {
     Local(Store),
-    Remote(Client),
+    Remote(Connection),
 }
 
 impl Handle {

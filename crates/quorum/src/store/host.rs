@@ -26,13 +26,14 @@ use super::commands::{Command, Commands};
 use super::disk::{Job, SharedHintCounts};
 use super::outage::Outage;
 use super::seeds::AddressBook;
-use crate::io::{Event, Input, Output};
 use crate::node::fitness::{JOINING, NEEDS_OPERATOR};
 use crate::node::{Node, Status};
-use crate::operation::{Failure, Operation, OperationId, Success};
-use crate::view::View;
-use crate::wire::Encoder;
-use crate::{Epoch, Progress};
+use crate::types::io::{Event, Input, Output};
+use crate::types::message::Epoch;
+use crate::types::operation::{Failure, Operation, OperationId, Success};
+use crate::types::progress::Progress;
+use crate::types::view::View;
+use crate::types::wire::Encoder;
 
 /// A caller's request.
 pub(crate) enum Request {
@@ -74,7 +75,7 @@ pub(crate) struct StoreHost {
     pub(super) view: watch::Sender<View>,
     pub(super) is_ready: watch::Sender<bool>,
     #[cfg(feature = "analysis")]
-    pub(super) times: watch::Sender<crate::AnswerTimes>,
+    pub(super) times: watch::Sender<crate::types::staleness::AnswerTimes>,
     pub(super) progress: watch::Sender<Progress>,
     pub(super) self_describing: watch::Sender<Option<bool>>,
     /// The published parts of the status that callers can wait for.

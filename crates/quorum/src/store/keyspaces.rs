@@ -4,8 +4,8 @@ use bytes::Bytes;
 
 use super::handle::Handle;
 use super::{Session, StoreError};
-use crate::level::{Level, Sloppy};
-use crate::operation::{Action, Conflict, Context, Done};
+use crate::types::level::{Level, Sloppy};
+use crate::types::operation::{Action, Conflict, Context, Done};
 
 #[cfg(feature = "consensus")]
 pub(super) mod consensus;
@@ -155,7 +155,7 @@ impl Siblings {
 
 /// A handle to a last-writer-wins keyspace. Cloning is cheap.
 ///
-/// [`Manner::LastWriter`](crate::Manner::LastWriter) describes the effects of clock skew.
+/// [`Manner::LastWriter`](crate::keyspace::Manner::LastWriter) describes the effects of clock skew.
 ///
 /// ```
 #[doc = include_str!("doctest_setup.txt")]

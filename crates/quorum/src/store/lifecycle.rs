@@ -5,11 +5,11 @@ use quorate_driver::handle::Unhealthy;
 use quorate_storage::error::StopReason;
 
 use super::Store;
-use crate::Progress;
-use crate::io::Input;
 use crate::node::Status;
 use crate::node::fitness::NEEDS_OPERATOR;
-use crate::view::View;
+use crate::types::io::Input;
+use crate::types::progress::Progress;
+use crate::types::view::View;
 
 impl Store {
     /// Waits until the node's [`health`](crate::Handle::health) check passes. There is no timeout: a new node waits for its
@@ -84,7 +84,7 @@ impl Store {
     /// which may show that its storage is out of date.
     ///
     /// There is no timeout: it waits forever if the node is not a member and nothing adds it, or if the cluster was not
-    /// bootstrapped with a seed or [`Start::Found`](crate::Start::Found). [`ready`](Self::ready) fails if the node is no member.
+    /// bootstrapped with a seed or [`Start::Found`](crate::config::Start::Found). [`ready`](Self::ready) fails if the node is no member.
     ///
     /// # Cancel safety
     ///
@@ -121,7 +121,7 @@ impl Store {
     /// # Ok(()) }
     /// ```
     #[cfg(feature = "analysis")]
-    pub fn answer_times(&self) -> crate::AnswerTimes {
+    pub fn answer_times(&self) -> crate::types::staleness::AnswerTimes {
         self.0.times.borrow().clone()
     }
 

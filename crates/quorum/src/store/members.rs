@@ -5,7 +5,10 @@ use quorate_storage::error::StopReason;
 
 use super::commands::Command;
 use super::{Store, StoreError};
-use crate::{Error, Input, Status, View};
+use crate::node::Status;
+use crate::types::error::Error;
+use crate::types::io::Input;
+use crate::types::view::View;
 
 impl Store {
     /// Submits one step of a membership change (see [`View`]), for an external authority. Others use

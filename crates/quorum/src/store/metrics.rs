@@ -4,7 +4,9 @@ use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 use quorate_core::{NodeId, Outcome, Time};
 use quorate_storage::internal::keys::NumberMap;
 
-use crate::{Failure, OperationId, Progress, Status, Success};
+use crate::node::Status;
+use crate::types::operation::{Failure, OperationId, Success};
+use crate::types::progress::Progress;
 
 pub(super) struct Metrics {
     started: NumberMap<OperationId, Time>,

@@ -4,7 +4,7 @@ use quorate_storage::KeyspaceId;
 
 use super::handle::{Backend, Handle};
 use super::{Causal, KeyspaceError, LastWriter, Register, Session, Store};
-use crate::keyspace::{Kind, Manner};
+use crate::types::keyspace::{Kind, Manner};
 
 impl Store {
     /// Returns a handle to a last-writer-wins keyspace.

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use quorate_core::Time;
 
-use crate::Error;
-use crate::operation::Failure;
+use crate::types::error::Error;
+use crate::types::operation::Failure;
 
 /// The first and the last failure since an operation succeeded.
 #[derive(Default)]

@@ -6,7 +6,8 @@ use quorate_driver::Error as DriverError;
 use super::Store;
 use super::commands::Command;
 use super::host::Request;
-use crate::{Completed, MemberChange, NewMember, Procedure, ProcedureError, View};
+use crate::types::procedure::{Completed, MemberChange, NewMember, Procedure, ProcedureError};
+use crate::types::view::View;
 
 impl Store {
     /// Adds a running node, and returns when it holds its keys and serves. The new node can make this call itself.

@@ -17,11 +17,13 @@ use super::Consensus;
 use super::commands::Command;
 use super::crdt::{Counter, Map, Set, decode_state};
 use super::handle::{Backend, Handle};
+use super::remote::protocol::{Request, Response};
 use super::{Causal, LastWriter, Register, Siblings, Store, StoreError};
-use crate::client::protocol::{Request, Response};
-use crate::crdt::{Fields, Members, count_from_bytes};
-use crate::scan::listing::Keys;
-use crate::{Action, Change, Done, Level, Manner};
+use crate::replication::scan::listing::Keys;
+use crate::types::crdt::{Fields, Members, count_from_bytes};
+use crate::types::keyspace::Manner;
+use crate::types::level::Level;
+use crate::types::operation::{Action, Change, Done};
 
 /// One page of a key scan.
 ///

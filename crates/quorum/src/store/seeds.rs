@@ -14,10 +14,13 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use crate::envelope::{Envelope, Payload, compat};
-use crate::membership::message::Control;
-use crate::peers::Addresses;
-use crate::{Config, Epoch, Start, View, wire};
+use crate::types::config::{Config, Start};
+use crate::types::envelope::addresses::Addresses;
+use crate::types::envelope::control::Control;
+use crate::types::envelope::{Envelope, Payload, compat};
+use crate::types::message::Epoch;
+use crate::types::view::View;
+use crate::types::wire;
 
 /// How a node finds its cluster.
 pub(super) enum Seeds {
@@ -27,7 +30,7 @@ pub(super) enum Seeds {
     Running(Vec<String>),
     /// Among all processes behind a seed.
     #[cfg(feature = "procedures")]
-    Name(crate::Seed),
+    Name(crate::types::config::Seed),
 }
 
 impl Seeds {

@@ -7,9 +7,9 @@ use async_trait::async_trait;
 use quorate_transport::{Body, Handler, Incoming, NodeIdentity, Status, StatusCode};
 
 use super::commands::Command;
+use super::remote::protocol::{Fault, Request, Response};
 use super::{Shared, Store};
-use crate::client::protocol::{Fault, Request, Response};
-use crate::operation::Failure;
+use crate::types::operation::Failure;
 
 #[derive(Default)]
 pub(super) struct Server {

@@ -2,7 +2,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use quorate_storage::internal::LOG_TARGET;
 
-use crate::{Error, Token};
+use crate::types::error::Error;
+use crate::types::session::Token;
 
 /// A client session with read-your-writes, monotonic reads and causal order. Clones share the session.
 ///

@@ -14,15 +14,16 @@ use quorate_transport::{ProtocolId, Transport};
 
 use super::disk::Disk;
 use super::host::StoreHost;
+use super::remote::CLIENT_PROTOCOL;
 use super::seeds::{AddressBook, Found, Seeds, own_address};
 use super::server::Server;
 use super::{Detector, Shared, Store};
-use crate::client::CLIENT_PROTOCOL;
 use crate::hints::stored::HINTS;
 use crate::hints::{self, HintLog, Shelf};
-use crate::io::{Event, Input};
 use crate::node::{Node, recovery};
-use crate::{Config, Start, wire};
+use crate::types::config::{Config, Start};
+use crate::types::io::{Event, Input};
+use crate::types::wire;
 
 /// The default transport protocol ID of a [`Store`].
 pub const QUORUM_PROTOCOL: ProtocolId = ProtocolId::new(0x0020);
@@ -127,7 +128,7 @@ impl Builder {
     #[cfg(feature = "procedures")]
     #[cfg_attr(docsrs, doc(cfg(feature = "procedures")))]
     #[must_use]
-    pub fn seed(mut self, seed: crate::Seed) -> Self {
+    pub fn seed(mut self, seed: crate::types::config::Seed) -> Self {
         self.seeds = Seeds::Name(seed);
         self
     }
@@ -349,7 +350,7 @@ impl Builder {
                 .into());
         }
         #[cfg(feature = "procedures")]
-        let replicas_max = (1..=crate::View::REPLICAS_MAX)
+        let replicas_max = (1..=crate::types::view::View::REPLICAS_MAX)
             .rfind(|replicas| config.message_bytes_max(*replicas) <= transport.body_max())
             .unwrap_or(0);
         let draw = || {

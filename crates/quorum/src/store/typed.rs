@@ -18,7 +18,7 @@ use self::encoding::{CODEC, at_key, decode};
 pub use self::merge::Merge;
 use super::scan::{KeyRange, Page, RangePage};
 use super::{Causal, Consensus, LastWriter, Register, Siblings, StoreError};
-use crate::Context;
+use crate::types::operation::Context;
 
 /// A keyspace handle `H` whose values are of type `T`. Cloning is cheap.
 ///

@@ -4,7 +4,7 @@ use proptest::prelude::*;
 use quorate_storage::{Key, KeyspaceId};
 
 use super::*;
-use crate::wire::frozen::assert_frozen;
+use crate::types::wire::frozen::assert_frozen;
 
 fn calls() -> Vec<(Call, &'static str)> {
     let call = |request| Call { target: NodeId::new(7), request };

@@ -2,10 +2,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::crdt::{Update, count_from_bytes};
-use crate::level::Level;
 use crate::store::StoreError;
 use crate::store::handle::Handle;
+use crate::types::crdt::{Update, count_from_bytes};
+use crate::types::level::Level;
 
 /// A handle to a keyspace of signed counters. Cloning is cheap.
 ///

@@ -3,10 +3,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use crate::crdt::{Fields, Update};
-use crate::level::Level;
 use crate::store::StoreError;
 use crate::store::handle::Handle;
+use crate::types::crdt::{Fields, Update};
+use crate::types::level::Level;
 
 /// A handle to a keyspace of observed-remove maps. Cloning is cheap.
 ///

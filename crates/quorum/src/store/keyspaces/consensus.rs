@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_storage::KeyspaceId;
 
 use super::Handle;
-use crate::keyspace::Kind;
-use crate::operation::{Action, Change, Done};
-use crate::{KeyspaceError, KeyspaceId, Manner, Store, StoreError};
+use crate::store::{KeyspaceError, Store, StoreError};
+use crate::types::keyspace::{Kind, Manner};
+use crate::types::operation::{Action, Change, Done};
 
 impl Store {
     /// Returns a handle to a keyspace of linearizable registers with compare-and-set.
@@ -26,7 +27,7 @@ impl Store {
 ///
 /// A change takes one round trip if this node made the previous one, and otherwise two or three. Contending nodes take
 /// turns, with a backoff that grows with their number. A register records the latest change of eight proposers; if more
-/// contend, some changes fail with [`Error::Indeterminate`](crate::Error::Indeterminate).
+/// contend, some changes fail with [`Error::Indeterminate`](crate::error::Error::Indeterminate).
 ///
 /// ```
 #[doc = include_str!("../doctest_setup.txt")]

@@ -4,15 +4,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::Schema;
+use quorate_storage::KeyspaceId;
 use quorate_transport::{Bincode, Codec, CodecError, SelfDescribing};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, timeout};
 
-use crate::client::protocol::{Encoding, Request, Response};
 use crate::store::handle::{Backend, Handle};
+use crate::store::remote::protocol::{Encoding, Request, Response};
 use crate::store::{Store, StoreError};
-use crate::{Error, KeyspaceId, Refusal};
+use crate::types::error::{Error, Refusal};
 
 pub(super) const CODEC: SelfDescribing = SelfDescribing::new();
 /// `Config::value_bytes_max` sets the effective limit.

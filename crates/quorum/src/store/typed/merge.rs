@@ -5,13 +5,13 @@ use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
 use quorate_core::Schema;
+use quorate_storage::MergeFn;
 use quorate_transport::Codec;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::encoding::{CODEC, decode};
-use crate::Keyspace;
-use crate::keyspace::{MergeFn, unmerged};
+use crate::types::keyspace::{Keyspace, unmerged};
 
 /// A value that can absorb a concurrent one, like a state-based CRDT. Pass the type to [`Keyspace::merged_as`].
 ///
@@ -33,7 +33,7 @@ use crate::keyspace::{MergeFn, unmerged};
 #[doc(alias("CRDT", "typed merge"))]
 pub trait Merge: Serialize + DeserializeOwned {
     /// The fields that a merge may drop. By default it drops none: a node whose type lacks a stored field leaves the values as
-    /// siblings, and emits [`Event::Unmerged`](crate::Event::Unmerged).
+    /// siblings, and emits [`Event::Unmerged`](crate::status::Event::Unmerged).
     const SCHEMA: Schema = Schema::exact();
 
     /// Combines two concurrent values. It must be commutative, associative and idempotent, or replicas may not converge.

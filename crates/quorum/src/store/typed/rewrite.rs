@@ -9,7 +9,8 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use super::Typed;
 use super::encoding::{CODEC, Writer, at_key, decode};
 use crate::store::{Causal, Consensus, LastWriter, Register, Siblings, StoreError};
-use crate::{Context, Error};
+use crate::types::error::Error;
+use crate::types::operation::Context;
 
 /// The keys for each page of a scan.
 const PAGE: usize = 256;

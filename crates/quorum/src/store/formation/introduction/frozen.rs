@@ -1,8 +1,8 @@
 //! The bytes of the introductions that release 0.1.3 sends. Later releases may only append fields.
 
 use super::{Introduction, QUESTION};
-use crate::view::Zone;
-use crate::wire::frozen::assert_frozen;
+use crate::types::view::Zone;
+use crate::types::wire::frozen::assert_frozen;
 
 #[test]
 fn the_question_and_its_answers_are_frozen() {

@@ -1,0 +1,12 @@
+//! The sans-IO state machine, for another runtime or a simulator.
+
+pub use quorate_core::{BootId, Core, StoreId, Time};
+pub use quorate_storage::io::{Urgency, WriteId};
+
+pub use crate::node::Node;
+#[cfg(feature = "driver")]
+pub use crate::store::QUORUM_PROTOCOL;
+pub use crate::types::io::{HintId, Input, Output, ScanId};
+pub use crate::types::message::{Answer, Ask, Body, CallId, Epoch, Message, Roster, Say};
+pub use crate::types::operation::{Action, Change, Done, Failure, Operation, OperationId, Success};
+pub use crate::types::version::{Ordinal, Stamp};

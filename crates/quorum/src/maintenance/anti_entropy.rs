@@ -1,0 +1,230 @@
+//! Anti-entropy: replicas compare their records and exchange the differences.
+//!
+//! A node keeps one [`Summary`] per replica set that it belongs to, and updates it on each write. It runs one
+//! [`reconcile`](quorate_storage::reconcile) session at a time, with each peer in turn. Only current members take part; joining
+//! members get state transfer.
+
+mod push;
+mod session;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_core::{NodeId, StoreId, Time};
+use quorate_storage::Key;
+use quorate_storage::internal::keys::{KeyHasher, KeyMap};
+use quorate_storage::reconcile::{Item, Secret, Summary};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use self::push::PushQueue;
+use self::session::{Incoming, Outgoing, Question, Work};
+use crate::replication::context::Ctx;
+
+/// The summaries of this node's records, and the sessions in progress.
+#[derive(Clone, Debug)]
+pub(crate) struct AntiEntropy {
+    /// By replica set, sorted.
+    summaries: BTreeMap<Vec<NodeId>, Summary<Key>>,
+    /// Changes that are not in the summaries yet, and their keys, oldest first.
+    changed: KeyMap<Versions>,
+    order: VecDeque<Key>,
+    /// Peers' messages that wait until the summaries are up to date.
+    asked: BTreeMap<NodeId, Question>,
+    outgoing: Option<Outgoing>,
+    /// By initiator.
+    incoming: BTreeMap<NodeId, Incoming>,
+    work: Work,
+    sessions: u64,
+    /// The replica set and peer of the last session.
+    last: Option<(Vec<NodeId>, NodeId)>,
+    next: Time,
+    /// Whether the storage scan has reported all records.
+    is_enabled: bool,
+    pub(crate) push: PushQueue,
+}
+
+/// A record's version in the summary, and its current one.
+#[derive(Clone, Copy, Debug)]
+struct Versions {
+    before: Option<u128>,
+    after: Option<u128>,
+}
+
+impl AntiEntropy {
+    pub(crate) fn new(store: StoreId) -> Self {
+        Self {
+            summaries: BTreeMap::new(),
+            changed: KeyMap::with_hasher(KeyHasher::new(store)),
+            order: VecDeque::new(),
+            asked: BTreeMap::new(),
+            outgoing: None,
+            incoming: BTreeMap::new(),
+            work: Work::default(),
+            sessions: 0,
+            last: None,
+            next: Time::ZERO,
+            is_enabled: false,
+            push: PushQueue::default(),
+        }
+    }
+
+    /// Drops the summaries and sessions, and pauses until [`enable`](Self::enable).
+    pub(crate) fn reset(&mut self, cx: &Ctx) {
+        let push = std::mem::take(&mut self.push);
+        *self = Self { sessions: self.sessions, next: cx.now, push, ..Self::new(cx.store) };
+    }
+
+    pub(crate) fn enable(&mut self) {
+        self.is_enabled = true;
+    }
+
+    /// Queues a change. Summaries are updated when a session needs them, so repeated writes of a key cost one update.
+    pub(crate) fn changed(&mut self, cx: &Ctx, key: &Key, before: Option<u128>, after: Option<u128>) {
+        if cx.config.anti_entropy.is_none() || before == after {
+            return;
+        }
+        if let Some(versions) = self.changed.get_mut(key) {
+            versions.after = after;
+            return;
+        }
+        // Copy, so that the key does not pin a network buffer.
+        let own = Key { keyspace: key.keyspace, bytes: Bytes::copy_from_slice(&key.bytes) };
+        self.order.push_back(own.clone());
+        self.changed.insert(own, Versions { before, after });
+        if self.changed.len() > cx.cap(CHANGED_MAX) {
+            self.apply_changes(cx, 2);
+        }
+    }
+
+    /// Applies up to `count` queued changes. Returns whether none is left.
+    fn apply_changes(&mut self, cx: &Ctx, count: usize) -> bool {
+        for _ in 0..count {
+            let oldest = self.order.pop_front().and_then(|key| self.changed.remove_entry(&key));
+            let Some((key, Versions { before, after })) = oldest else { break };
+            self.apply_change(cx, key, before, after);
+        }
+        self.order.is_empty()
+    }
+
+    fn apply_change(&mut self, cx: &Ctx, key: Key, before: Option<u128>, after: Option<u128>) {
+        let Some(config) = cx.config.anti_entropy.filter(|_| before != after) else { return };
+        let owners = cx.owners(&key);
+        if owners.current.len() < 2 || !owners.has_current(cx.config.node) {
+            return;
+        }
+        let mut set: Vec<NodeId> = owners.current.iter().map(|member| member.node).collect();
+        set.sort_unstable();
+        let secret = Secret::new(config.secret);
+        let Some(summary) = self.summary(cx, set) else { return };
+        if let Some(before) = before {
+            summary.remove(item(secret, &key, before));
+        }
+        if let Some(after) = after {
+            summary.insert(item(secret, &key, after), key);
+        }
+    }
+
+    /// The summary of a replica set, created on demand.
+    fn summary(&mut self, cx: &Ctx, set: Vec<NodeId>) -> Option<&mut Summary<Key>> {
+        let config = cx.config.anti_entropy?;
+        if self.summaries.len() >= SUMMARIES_MAX && !self.summaries.contains_key(&set) {
+            return None;
+        }
+        let symbols = symbols(config.sums_bytes, cx.view.members.len(), cx.view.replicas.into());
+        let new = || Summary::with_symbols(Secret::new(config.secret), symbols);
+        Some(self.summaries.entry(set).or_insert_with(new))
+    }
+
+    pub(crate) fn deadline(&self, cx: &Ctx) -> Option<Time> {
+        [self.session_deadline(cx), self.work_deadline(), self.push.deadline()].into_iter().flatten().min()
+    }
+
+    /// When the next session starts, or the current one times out.
+    fn session_deadline(&self, cx: &Ctx) -> Option<Time> {
+        if !self.asked.is_empty() {
+            return Some(cx.now);
+        }
+        if let Some(outgoing) = &self.outgoing {
+            return Some(outgoing.until);
+        }
+        let has_any = !self.summaries.is_empty() || !self.order.is_empty();
+        let is_settled = self.work.is_done() && !self.push.is_busy();
+        (has_any && self.can_compare(cx) && is_settled).then_some(self.next)
+    }
+
+    fn can_compare(&self, cx: &Ctx) -> bool {
+        cx.config.anti_entropy.is_some() && cx.standing.is_full && self.is_enabled
+    }
+
+    /// Continues the sessions in progress, and starts the next one if it is due.
+    pub(crate) fn wake(&mut self, cx: &mut Ctx) {
+        self.continue_sessions(cx);
+        if !self.asked.is_empty() {
+            if !self.apply_changes(cx, CHANGES_PER_TURN) {
+                return;
+            }
+            for (from, asked) in std::mem::take(&mut self.asked) {
+                self.question_received(cx, from, asked);
+            }
+        }
+        // Abandon a session whose peer is silent.
+        self.outgoing.take_if(|outgoing| outgoing.until <= cx.now);
+        if self.session_deadline(cx).is_none_or(|next| next > cx.now) {
+            return;
+        }
+        // A few per turn, so that other work does not wait long.
+        if !self.apply_changes(cx, CHANGES_PER_TURN) {
+            return;
+        }
+        let Some(every) = cx.config.anti_entropy.map(|config| config.every) else { return };
+        let this = cx.config.node;
+        let suspected = &cx.suspected;
+        let peers = |set: &[NodeId]| -> Vec<NodeId> {
+            set.iter().copied().filter(|node| *node != this && !suspected.contains(node)).collect()
+        };
+        let pairs = self.summaries.keys().flat_map(|set| peers(set).into_iter().map(move |peer| (set, peer)));
+        let mut count = 0_u32;
+        let mut first = None;
+        let mut following = None;
+        for pair in pairs {
+            count += 1;
+            first = first.or(Some(pair));
+            let is_later = self.last.as_ref().is_none_or(|(set, peer)| pair > (set, *peer));
+            if is_later && following.is_none() {
+                following = Some(pair);
+            }
+        }
+        // Each pair compares once per interval, and its nodes take turns to start. Both must, because an empty replica
+        // does not know that there is something to compare.
+        self.next = cx.now + (2 * every / count.max(1)).max(Duration::from_millis(1));
+        let Some((set, peer)) = following.or(first).map(|(set, peer)| (set.clone(), peer)) else { return };
+        self.last = Some((set.clone(), peer));
+        self.start_session(cx, peer, set);
+    }
+}
+
+/// The set element for one version of a key.
+fn item(secret: Secret, key: &Key, version: u128) -> Item {
+    let position = xxh3_64_with_seed(&key.bytes, u64::from(key.keyspace.get()));
+    secret.item(position, &key.bytes, version ^ u128::from(key.keyspace.get()))
+}
+
+/// The number of coded symbols per summary, so that all possible summaries fit in `bytes`.
+fn symbols(bytes: usize, members: usize, replicas: usize) -> usize {
+    // The number of replica sets that contain this node.
+    let others = members.saturating_sub(1) as u64;
+    let chosen = replicas.min(members).saturating_sub(1) as u64;
+    let sets = (0..chosen).fold(1_u64, |sets, at| sets.saturating_mul(others - at) / (at + 1));
+    (bytes as u64 / SYMBOL_BYTES / sets.max(1)).min(Summary::<Key>::SYMBOLS as u64) as usize
+}
+
+/// The maximum number of queued changes. Beyond it, each new change applies two old ones.
+const CHANGED_MAX: usize = 1 << 16;
+/// The number of changes applied in one turn, which takes about half a millisecond.
+const CHANGES_PER_TURN: usize = 256;
+/// The maximum number of summaries. Keys of further replica sets are not compared.
+const SUMMARIES_MAX: usize = 1 << 14;
+const SYMBOL_BYTES: u64 = 16;

@@ -1,0 +1,66 @@
+//! The keys that may have lost their latest write. They are stored, so that a procedure that is repeated still names them.
+
+use std::collections::BTreeSet;
+
+use bytes::{BufMut, BytesMut};
+use quorate_storage::Key;
+use quorate_storage::error::WireError;
+use quorate_storage::internal::wire::Reader;
+
+use crate::replication::context::Ctx;
+use crate::types::envelope::control::Report;
+use crate::types::io::STATE_LOST;
+use crate::types::wire::{put_key, put_list, read_key};
+
+/// The view epoch of the last state transfer that found any, and some of its keys.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Lost(u64, BTreeSet<Key>);
+
+impl Lost {
+    pub(super) fn add(&mut self, cx: &mut Ctx, keys: Vec<Key>) {
+        if keys.is_empty() {
+            return;
+        }
+        if std::mem::replace(&mut self.0, cx.view.epoch) != cx.view.epoch {
+            self.1.clear();
+        }
+        let room = Report::KEYS_MAX.saturating_sub(self.1.len());
+        self.1.extend(keys.iter().take(room).cloned());
+        cx.outbox.write_state(STATE_LOST, &self.encode());
+        keys.into_iter().for_each(|key| cx.event(crate::types::io::Event::Lost { key }));
+    }
+
+    /// Those of the current view, and of the change that has led to it.
+    pub(crate) fn recent(&self, cx: &Ctx) -> Vec<Key> {
+        self.1.iter().filter(|_| self.0.saturating_add(1) >= cx.view.epoch).cloned().collect()
+    }
+
+    fn encode(&self) -> BytesMut {
+        let mut out = BytesMut::new();
+        out.put_u64_le(self.0);
+        put_list(&mut out, &self.1, put_key);
+        out
+    }
+
+    pub(crate) fn decode(reader: &mut Reader) -> Result<Self, WireError> {
+        Ok(Self(reader.u64()?, reader.list(read_key)?))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use quorate_storage::KeyspaceId;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn an_entry_decodes_unless_it_is_truncated(epoch: u64, keys: Vec<(u32, Vec<u8>)>, cut: prop::sample::Index) {
+            let lost = Lost(epoch, keys.into_iter().map(|(id, bytes)| Key::new(KeyspaceId::new(id), bytes)).collect());
+            let bytes = lost.encode().freeze();
+            prop_assert!(Lost::decode(&mut Reader::new(bytes.slice(..cut.index(bytes.len())))).is_err());
+            prop_assert_eq!(Lost::decode(&mut Reader::new(bytes)), Ok(lost));
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! The stored form of the context's view, roster, standing and version reservations.
+
+use bytes::{BufMut, Bytes, BytesMut};
+use quorate_storage::KeyspaceId;
+use quorate_storage::error::WireError;
+use quorate_storage::internal::wire::Reader;
+
+use super::{Ctx, Deferred};
+use crate::types::io::{STATE_CLOCK, STATE_ORDINALS, STATE_PLAN, STATE_ROSTER, STATE_STANDING, STATE_VIEW};
+use crate::types::layout::Entry;
+use crate::types::view::View;
+use crate::types::wire::{put_list, put_optional, put_roster, put_view, read_view};
+
+/// How far this node's storage can be trusted.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct Standing {
+    /// Whether the node holds all keys that the current members assign to it.
+    pub(crate) is_full: bool,
+    /// Whether it bootstraps the cluster, which the other initial members have yet to confirm.
+    pub(crate) is_founding: bool,
+    /// The latest view epoch for which state transfer finished.
+    pub(crate) filled: u64,
+    /// The generation of its store in the roster.
+    pub(crate) generation: u32,
+    pub(crate) leftovers: Leftovers,
+}
+
+/// The stored records that must be deleted before they can be served.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub(crate) enum Leftovers {
+    Nothing,
+    /// Those of keys that the node does not replicate.
+    Unowned,
+    /// All but the recent ones: the store was replaced and has come back, or is an old copy.
+    Everything,
+}
+
+/// The view entry.
+pub(crate) struct Views {
+    pub(crate) current: View,
+    pub(crate) pending: Option<View>,
+    pub(crate) layout: Vec<Entry>,
+}
+
+impl Standing {
+    pub(crate) fn encode(self) -> Bytes {
+        let mut out = BytesMut::new();
+        out.put_u8(match self {
+            Self { is_full: true, .. } => CAUGHT_UP,
+            Self { is_founding: true, .. } => BOOTSTRAPPING,
+            _ => CATCHING_UP,
+        });
+        out.put_u64_le(self.filled);
+        out.put_u32_le(self.generation);
+        out.put_u8(self.leftovers as u8);
+        out.freeze()
+    }
+
+    pub(crate) fn decode(reader: &mut Reader) -> Result<Self, WireError> {
+        let (is_full, is_founding) = match reader.u8()? {
+            CATCHING_UP => (false, false),
+            CAUGHT_UP => (true, false),
+            BOOTSTRAPPING => (false, true),
+            _ => return Err(WireError::Field("standing")),
+        };
+        let filled = reader.u64()?;
+        let generation = reader.u32()?;
+        let leftovers = match reader.u8()? {
+            0 => Leftovers::Nothing,
+            1 => Leftovers::Unowned,
+            2 => Leftovers::Everything,
+            _ => return Err(WireError::Field("leftovers")),
+        };
+        Ok(Self { is_full, is_founding, filled, generation, leftovers })
+    }
+}
+
+impl Views {
+    pub(crate) fn encode(&self) -> Bytes {
+        let mut out = BytesMut::new();
+        put_view(&self.current, &mut out);
+        put_optional(&mut out, self.pending.as_ref(), put_view);
+        put_list(&mut out, &self.layout, Entry::encode);
+        out.freeze()
+    }
+
+    pub(crate) fn decode(reader: &mut Reader) -> Result<Self, WireError> {
+        let current = read_view(reader)?;
+        if reader.is_empty() {
+            return Ok(Self { current, pending: None, layout: Vec::new() });
+        }
+        Ok(Self { current, pending: reader.optional(read_view)?, layout: reader.list(Entry::decode)? })
+    }
+}
+
+impl Ctx {
+    pub(crate) fn write_standing(&mut self) {
+        self.outbox.write_state(STATE_STANDING, &self.standing.encode());
+    }
+
+    pub(crate) fn write_view(&mut self) -> u64 {
+        if let Some(plan) = &self.plan {
+            let mut value = BytesMut::new();
+            value.put_u64_le(self.view.epoch);
+            plan.encode(&mut value);
+            self.outbox.write_state(STATE_PLAN, &value);
+        }
+        let current = self.view.clone();
+        let pending = self.pending_view.clone();
+        let views = Views { current, pending, layout: self.layout.used() };
+        self.outbox.view_batch = self.outbox.write_state(STATE_VIEW, &views.encode());
+        self.outbox.view_batch
+    }
+
+    pub(crate) fn write_roster(&mut self) -> u64 {
+        let mut value = BytesMut::new();
+        put_roster(&self.roster, &mut value);
+        self.outbox.write_state(STATE_ROSTER, &value)
+    }
+
+    /// Reserves more ordinals and timestamps before they run out.
+    pub(crate) fn reserve_versions(&mut self) {
+        if let Some(reserved) = self.ordinals.reserve_next() {
+            let sequence = self.outbox.write_state(STATE_ORDINALS, &reserved.to_le_bytes());
+            self.outbox.defer(sequence, Deferred::Ordinals(reserved));
+        }
+        if let Some(reserved) = self.clock.reserve_next(self.now) {
+            let sequence = self.outbox.write_state(STATE_CLOCK, &reserved.to_le_bytes());
+            self.outbox.defer(sequence, Deferred::Clock(reserved));
+        }
+    }
+
+    /// Records that the storage holds a record of the keyspace.
+    pub(crate) fn use_keyspace(&mut self, keyspace: KeyspaceId) {
+        if self.layout.use_keyspace(keyspace) {
+            self.write_view();
+        }
+    }
+}
+
+const CATCHING_UP: u8 = 0;
+const CAUGHT_UP: u8 = 1;
+const BOOTSTRAPPING: u8 = 2;

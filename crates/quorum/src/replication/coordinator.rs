@@ -1,0 +1,400 @@
+//! The coordinator, which takes each operation through its phases.
+//!
+//! A phase is one round of requests to replicas, whose replies a [`Tally`] counts. This module handles sending,
+//! retransmission, hedging and deadlines. The phases are in [`read`], [`mod@write`] and [`consensus`].
+
+mod background;
+#[cfg_attr(not(feature = "consensus"), path = "coordinator/no_consensus.rs")]
+mod consensus;
+mod hedging;
+mod overtaken;
+mod pending;
+mod percentile;
+#[cfg(feature = "consensus")]
+mod promises;
+mod read;
+mod repair;
+mod round;
+mod shrink;
+mod spread;
+mod start;
+mod update;
+mod write;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::hash::{Hash, Hasher};
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_core::Time;
+use quorate_storage::Key;
+use quorate_storage::internal::keys::NumberMap;
+
+pub(crate) use self::background::Background;
+use self::consensus::Proposers;
+use self::hedging::Hedging;
+use self::pending::{Origin, Pending, Phase};
+use self::repair::Repairing;
+use self::round::{Entry, State};
+pub(crate) use self::shrink::is_crowded;
+use self::spread::Spread;
+use self::write::ask_fallbacks;
+use crate::replication::context::Ctx;
+use crate::replication::hinted_handoff::PartialWrite;
+use crate::types::config::AskFirst;
+use crate::types::error::{Error, Refusal};
+use crate::types::io::Output;
+use crate::types::keyspace::Manner;
+use crate::types::level::Level;
+use crate::types::message::{Answer, Reply};
+use crate::types::operation::{Done, Failure, Success};
+use crate::types::tally::Tally;
+
+/// The operations in flight at this node.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Coordinator {
+    /// By number. `None` while one is being worked on.
+    operations: NumberMap<u64, Option<Box<Pending>>>,
+    /// When each operation is due, or earlier.
+    timers: BTreeSet<(Time, u64)>,
+    paxos: Proposers,
+    /// The number of background operations.
+    background: usize,
+    /// Release 0.1.1 cannot decode a session token with an epoch.
+    tokens_have_epochs: bool,
+    /// Blocking read repairs, by key and digest.
+    repairing: BTreeMap<(Key, u128), Repairing>,
+    /// Keys that were recently repaired in the background, and when they may be again.
+    repairs: BTreeMap<Key, Time>,
+    spread: Spread,
+    hedging: Hedging,
+    effects: VecDeque<Effect>,
+}
+
+/// Work for another component, which the node routes.
+#[derive(Clone, Debug)]
+pub(crate) enum Effect {
+    /// Store hints unless the remaining replicas answer.
+    HandOff(PartialWrite),
+    /// Replace this node's damaged record.
+    Rebuild { key: Key, record: Option<Bytes> },
+    /// The other replicas did not provide a record for that.
+    RebuildFailed(Key),
+}
+
+impl Coordinator {
+    pub(crate) fn len(&self) -> usize {
+        self.operations.len()
+    }
+
+    #[cfg(feature = "analysis")]
+    pub(crate) fn answer_times(&self) -> &crate::types::staleness::AnswerTimes {
+        &self.hedging.times
+    }
+
+    pub(crate) fn record_write_time(&mut self, took: Duration) {
+        self.hedging.written(took);
+    }
+
+    pub(crate) fn pop_effect(&mut self) -> Option<Effect> {
+        self.effects.pop_front()
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        self.timers.first().map(|(time, _)| *time)
+    }
+
+    /// The numbers of the matching operations, oldest first.
+    fn numbers(&self, matches: impl Fn(&Pending) -> bool) -> Vec<u64> {
+        let operations = self.operations.values().flatten().filter(|pending| matches(pending));
+        let mut numbers: Vec<u64> = operations.map(|pending| pending.number).collect();
+        numbers.sort_unstable();
+        numbers
+    }
+
+    /// Takes an operation out to work on it. It returns with [`put`](Self::put) or ends with [`remove`](Self::remove).
+    fn take(&mut self, number: u64) -> Option<Box<Pending>> {
+        self.operations.get_mut(&number)?.take()
+    }
+
+    fn put(&mut self, mut pending: Box<Pending>) {
+        let wake = pending.wake();
+        // A timer that is too early is harmless: it is set again when it fires.
+        if pending.timer.is_none_or(|timer| wake < timer) {
+            if let Some(timer) = pending.timer.replace(wake) {
+                self.timers.remove(&(timer, pending.number));
+            }
+            self.timers.insert((wake, pending.number));
+        }
+        self.operations.insert(pending.number, Some(pending));
+    }
+
+    fn remove(&mut self, pending: &Pending) {
+        self.operations.remove(&pending.number);
+        if let Some(timer) = pending.timer {
+            self.timers.remove(&(timer, pending.number));
+        }
+    }
+
+    /// Starts a round. The replicas are asked in this order, and `first` says how many at once.
+    fn begin(&mut self, cx: &mut Ctx, pending: &mut Pending, asks: Vec<Entry>, first: First) {
+        // A register is written back to a quorum, also by a background read of all replicas.
+        let is_write_back =
+            pending.manner == Manner::Register && matches!(pending.phase, Phase::Repair { .. });
+        let level = if is_write_back { Level::QUORUM } else { pending.level };
+        pending.attempt += 1;
+        pending.epoch = cx.epoch;
+        let earlier = std::mem::take(&mut pending.round.tally);
+        let tally = earlier.again(level, cx.epoch, pending.attempt).unwrap_or_else(|| {
+            Tally::new(&pending.owners, level, cx.zone(), cx.epoch, pending.attempt)
+                .sized_for(&cx.view, cx.next_replicas())
+        });
+        let mut round = round::Round::new(tally, asks);
+        round.resend_at = cx.now + round.resend_delay(cx.config.resend_after);
+        let count = match first {
+            First::Everyone => usize::MAX,
+            First::One => 1,
+            First::Enough => round.enough(|node| cx.is_suspected(node)),
+        };
+        if let (AskFirst::Enough { hedge }, First::Enough) = (cx.config.ask, first) {
+            let pause = self.hedging.pause(cx.now, hedge);
+            round.hedge = Some((cx.now + pause, hedge, pause));
+        }
+        pending.round = round;
+        for at in 0..pending.round.entries.len().min(count) {
+            pending.ask(cx, at);
+        }
+    }
+
+    /// Handles a replica's reply. Returns it if no operation waits for it.
+    pub(crate) fn answered(&mut self, cx: &mut Ctx, reply: Reply, answer: Answer) -> Option<Answer> {
+        if let Some(pending) = self.take(reply.call.operation) {
+            self.round_answered(cx, pending, reply, answer);
+            return None;
+        }
+        // A finished write is not repeated with a later timestamp.
+        let answer = if let Answer::Later { .. } = answer { Answer::Done } else { answer };
+        if answer == Answer::Done {
+            self.accepted_late(reply);
+        }
+        self.spread.answered(reply, &answer);
+        Some(answer)
+    }
+
+    fn round_answered(&mut self, cx: &mut Ctx, mut pending: Box<Pending>, reply: Reply, answer: Answer) {
+        let asked = pending.round.entries.iter().position(|entry| entry.node == reply.from);
+        let Some(at) = asked.filter(|_| reply.call.attempt == pending.attempt) else {
+            return self.put(pending);
+        };
+        // An acceptor that has lost its record since may have been rebuilt without this round.
+        if pending.manner == Manner::Consensus && cx.now > pending.deadline {
+            return self.give_up(cx, pending);
+        }
+        match answer {
+            Answer::Refused(refusal) => return self.refused(cx, pending, at, refusal),
+            // A value from a broken clock does not stand in for the write.
+            Answer::Later { stamp, .. } if cx.is_implausible(stamp.time()) => {
+                return self.refused(cx, pending, at, Refusal::Drift);
+            }
+            _ => {}
+        }
+        // A dot from any epoch is used, so that no second one is assigned.
+        let is_mint = matches!(pending.phase, Phase::Mint);
+        if reply.epoch != pending.epoch && !is_mint {
+            return self.put(pending);
+        }
+        if let Answer::Outbid(ballot) = answer {
+            return self.outbid(cx, pending, ballot);
+        }
+        let entry = &mut pending.round.entries[at];
+        if entry.state == State::Sent && reply.from != cx.config.node {
+            let took = cx.now.since(entry.asked);
+            match &pending.phase {
+                Phase::Read { .. } => self.hedging.read(cx.now, took),
+                Phase::Write { .. } => self.hedging.written(took),
+                _ => {}
+            }
+        }
+        entry.state = State::Answered;
+        match &pending.phase {
+            Phase::Read { .. } => self.on_read(cx, pending, reply, answer),
+            Phase::Tag => self.on_tag(cx, pending, reply, answer),
+            Phase::Mint => self.on_mint(cx, pending, reply, answer),
+            Phase::Write { .. } | Phase::Repair { .. } => self.on_write(cx, pending, reply, answer),
+            Phase::Prepare { .. } => self.on_prepare(cx, pending, reply, answer),
+            Phase::Accept { .. } => self.on_accept(cx, pending, reply, answer),
+            Phase::Waiting | Phase::Pause { .. } | Phase::Joined { .. } => self.put(pending),
+        }
+    }
+
+    /// Reports an unusable reply, and keeps waiting.
+    fn drop_reply(&mut self, cx: &mut Ctx, pending: Box<Pending>, reply: Reply, reason: &'static str) {
+        cx.refuse(reply.from, reason);
+        self.put(pending);
+    }
+
+    fn refused(&mut self, cx: &mut Ctx, mut pending: Box<Pending>, at: usize, refusal: Refusal) {
+        if pending.round.entries[at].state != State::Sent {
+            // A duplicate refusal.
+            return self.put(pending);
+        }
+        cx.update_replica(pending.round.entries[at].node, refusal);
+        pending.round.entries[at].state = State::Refused(refusal);
+        if let Phase::Mint = pending.phase {
+            return self.mint_elsewhere(cx, pending, refusal);
+        }
+        let usable = |node| pending.round.is_usable(node);
+        if refusal.is_final() && pending.round.tally.short(usable).is_some() {
+            return self.give_up(cx, pending);
+        }
+        self.put(pending);
+    }
+
+    /// Handles the operations that are due.
+    pub(crate) fn wake(&mut self, cx: &mut Ctx) {
+        while let Some((time, number)) = self.timers.first().copied().filter(|(time, _)| *time <= cx.now) {
+            self.timers.remove(&(time, number));
+            let Some(mut pending) = self.take(number) else {
+                self.purge_due(cx, number);
+                continue;
+            };
+            pending.timer = None;
+            if pending.wake() > cx.now {
+                self.put(pending);
+            } else if pending.overtaken.is_awaited {
+                self.written(cx, pending);
+            } else if cx.now >= pending.deadline {
+                self.give_up(cx, pending);
+            } else if let Phase::Pause { .. } = pending.phase {
+                self.resume(cx, pending);
+            } else {
+                self.hedge(cx, &mut pending);
+                self.resend(cx, &mut pending);
+                self.put(pending);
+            }
+        }
+    }
+
+    /// Asks one more replica if a reply is late.
+    fn hedge(&mut self, cx: &mut Ctx, pending: &mut Pending) {
+        let Some((_, hedge, pause)) = pending.round.hedge.take_if(|(at, ..)| *at <= cx.now) else { return };
+        let next = pending.round.entries.iter().position(|entry| entry.state == State::Unsent);
+        // Without budget, the next resend asks the others.
+        if let Some(next) = next.filter(|_| self.hedging.charge(hedge)) {
+            pending.round.hedge = Some((cx.now + pause, hedge, pause));
+            pending.ask(cx, next);
+        }
+    }
+
+    /// Asks the replicas that have not answered or were not asked yet.
+    fn resend(&mut self, cx: &mut Ctx, pending: &mut Pending) {
+        if cx.now < pending.round.resend_at {
+            return;
+        }
+        ask_fallbacks(cx, pending, |_, pending, owner| !pending.round.tally.has(owner));
+        pending.round.back_off();
+        pending.round.resend_at = cx.now + pending.round.resend_delay(cx.config.resend_after);
+        if let Phase::Mint = pending.phase {
+            return self.ask_for_dot_again(cx, pending);
+        }
+        pending.maybe_written |= matches!(pending.phase, Phase::Write { .. });
+        for at in 0..pending.round.entries.len() {
+            let entry = &pending.round.entries[at];
+            // A fallback node or a hedge may have been asked just now.
+            if entry.state != State::Answered && !(entry.state == State::Sent && entry.asked == cx.now) {
+                pending.ask(cx, at);
+            }
+        }
+    }
+
+    fn await_reservation(&mut self, mut pending: Box<Pending>) {
+        pending.wants_number = true;
+        pending.phase = Phase::Waiting;
+        self.put(pending);
+    }
+
+    /// Resumes the operations that wait for a reservation of timestamps or ordinals.
+    pub(crate) fn resume_waiting(&mut self, cx: &mut Ctx) {
+        for number in self.numbers(|pending| matches!(pending.phase, Phase::Waiting) && pending.wants_number)
+        {
+            if let Some(pending) = self.take(number) {
+                self.resume(cx, pending);
+            }
+        }
+    }
+
+    /// Restarts the current rounds in a new epoch, where earlier acknowledgements do not count.
+    pub(crate) fn restart_all(&mut self, cx: &mut Ctx) {
+        for number in self.numbers(|_| true) {
+            let Some(mut pending) = self.take(number) else { continue };
+            // Its level counts the old replicas. Record repair starts another.
+            if pending.is_rebuild() {
+                self.give_up(cx, pending);
+                continue;
+            }
+            pending.owners = cx.owners(&pending.key);
+            pending.round.tally.forget_owners();
+            self.restart(cx, pending);
+        }
+    }
+
+    /// Fails an operation that has timed out, or that too many replicas have permanently rejected.
+    fn give_up(&mut self, cx: &mut Ctx, pending: Box<Pending>) {
+        let error = match (pending.failure(), pending.drift(cx)) {
+            (Error::Indeterminate { acked, needed }, Some(ahead)) => Error::Drift { acked, needed, ahead },
+            (error, _) => error,
+        };
+        self.finish(cx, pending, Err(error));
+    }
+
+    /// Replies to an operation.
+    fn finish(&mut self, cx: &mut Ctx, mut pending: Box<Pending>, result: Result<Done, Error>) {
+        self.remove(&pending);
+        self.leave_repair(cx, &pending, None);
+        match pending.origin {
+            Origin::Application(id) => {
+                if result.is_err() {
+                    pending.remember_attempt();
+                }
+                let mut session = pending.session.take();
+                if let Some(token) = session.as_mut().filter(|_| self.tokens_have_epochs && cx.view.epoch > 1)
+                {
+                    token.epoch = token.epoch.max(cx.view.epoch);
+                }
+                let result = match result {
+                    Ok(done) => Ok(Success { done, session }),
+                    Err(error) => Err(Failure { error, session }),
+                };
+                cx.outbox.push(Output::Reply { id, result });
+            }
+            Origin::Background(task) => {
+                self.background = self.background.saturating_sub(1);
+                if task == Background::Rebuild && result.is_err() {
+                    self.effects.push_back(Effect::RebuildFailed(pending.key.clone()));
+                }
+            }
+        }
+        self.release(cx, &pending);
+    }
+}
+
+impl Hash for Coordinator {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        for pending in self.numbers(|_| true).iter().flat_map(|number| &self.operations[number]) {
+            (pending.number, &pending.key, pending.attempt, pending.phase.name()).hash(state);
+            pending.round.fingerprint().hash(state);
+        }
+        self.paxos.hash(state);
+    }
+}
+
+/// How many replicas a round asks at first.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum First {
+    Everyone,
+    Enough,
+    One,
+}
+
+const UNEXPECTED: &str = "the reply does not match the request";
+const MALFORMED: &str = "malformed record";

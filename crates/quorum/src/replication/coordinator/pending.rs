@@ -1,0 +1,266 @@
+//! The state of one operation.
+
+#![cfg_attr(not(feature = "consensus"), expect(dead_code, reason = "the phases of Paxos do not occur"))]
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_core::{NodeId, Time};
+use quorate_storage::Key;
+use quorate_storage::io::Urgency;
+
+use super::Background;
+use super::overtaken::Overtaken;
+use super::round::{Entry, Round, State};
+use super::update::Updating;
+use crate::replication::context::Ctx;
+use crate::types::error::{Error, Refusal};
+use crate::types::keyspace::Manner;
+use crate::types::level::{Level, Sloppy};
+use crate::types::message::{Ask, Body, Epoch, Reply};
+use crate::types::operation::{Action, Context, OperationId, Seen};
+use crate::types::record::{Proposal, Record};
+use crate::types::session::{Settled, Token};
+use crate::types::version::Ordinal;
+use crate::types::view::Owners;
+
+/// An operation in flight.
+#[derive(Clone, Debug)]
+pub(super) struct Pending {
+    pub(super) number: u64,
+    pub(super) origin: Origin,
+    pub(super) key: Key,
+    pub(super) manner: Manner,
+    pub(super) action: Action,
+    pub(super) deadline: Time,
+    pub(super) session: Option<Token>,
+    pub(super) level: Level,
+    pub(super) sloppy: Option<Sloppy>,
+    /// Fallback nodes that have stored a hint.
+    pub(super) fallbacks: BTreeSet<NodeId>,
+    pub(super) owners: Owners,
+    /// The epoch in which the round is counted.
+    pub(super) epoch: Epoch,
+    /// The number of the current round.
+    pub(super) attempt: u32,
+    pub(super) phase: Phase,
+    pub(super) round: Round,
+    /// Whether it waits for a reservation of timestamps or ordinals.
+    pub(super) wants_number: bool,
+    /// A change that was proposed, and may or may not have taken effect.
+    pub(super) proposed: Option<Proposed>,
+    /// Whether an earlier request may have stored the write, even if its replica refuses now.
+    pub(super) maybe_written: bool,
+    /// For a last-writer-wins write, the replicas that had a later value.
+    pub(super) overtaken: Overtaken,
+    /// For an update of a set, map or counter, the replicas that can apply it.
+    pub(super) updating: Updating,
+    /// How often it was preempted by a higher ballot.
+    pub(super) outbid: u32,
+    /// Its entry in the timer queue.
+    pub(super) timer: Option<Time>,
+}
+
+/// The source of an operation.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(super) enum Origin {
+    /// The application, which gets a reply.
+    Application(OperationId),
+    /// The node itself.
+    Background(Background),
+}
+
+/// A change of a consensus register that may have been accepted somewhere.
+#[derive(Clone, Debug)]
+pub(super) struct Proposed {
+    /// The ballots under which it was proposed. Any of them can still be chosen until a quorum accepts a later proposal
+    /// of this node.
+    pub(super) ballots: Vec<Ordinal>,
+    /// The value that the change produced.
+    pub(super) value: Option<Bytes>,
+}
+
+/// The current phase of an operation.
+#[derive(Clone, Debug)]
+pub(super) enum Phase {
+    /// Waits for an earlier change of the key, or for a reservation of timestamps or ordinals.
+    Waiting,
+    /// Reads records and digests.
+    Read { replies: Vec<(NodeId, ReadResult)>, is_behind: bool },
+    /// Updates stale replicas before the read returns.
+    Repair { record: Box<Record>, digest: u128 },
+    /// Waits for another read's repair of the same record.
+    Joined { record: Box<Record> },
+    /// Reads a register's tags, or asks for the tickets of an update.
+    Tag,
+    /// Asks a replica to assign a dot, or to apply an update.
+    Mint,
+    /// Writes a record.
+    Write { record: Bytes, context: Context },
+    /// Paxos phase 1.
+    Prepare { ballot: Ordinal, highest: Box<Proposal> },
+    /// Paxos phase 2.
+    Accept { proposal: Box<Proposal>, promise: Option<Ordinal>, applied: bool },
+    /// Backs off after a preemption or refusal.
+    Pause { until: Time },
+}
+
+/// A replica's reply to a read.
+#[derive(Clone, Debug)]
+pub(super) struct ReadResult {
+    /// The digest of its record; zero if it has none.
+    pub(super) digest: u128,
+    /// The decoded and the encoded record. `None` if there is none, or if only the digest is known.
+    pub(super) record: Option<Box<(Record, Bytes)>>,
+}
+
+impl ReadResult {
+    /// Whether the replica's record, or its absence, is known.
+    pub(super) fn is_whole(&self) -> bool {
+        self.digest == 0 || self.record.is_some()
+    }
+}
+
+impl Phase {
+    pub(super) fn name(&self) -> &'static str {
+        match self {
+            Self::Waiting => "waiting",
+            Self::Read { .. } => "read",
+            Self::Repair { .. } => "repair",
+            Self::Joined { .. } => "joined",
+            Self::Tag => "tag",
+            Self::Mint => "mint",
+            Self::Write { .. } => "write",
+            Self::Prepare { .. } => "prepare",
+            Self::Accept { .. } => "accept",
+            Self::Pause { .. } => "pause",
+        }
+    }
+}
+
+impl Pending {
+    pub(super) fn is_rebuild(&self) -> bool {
+        self.origin == Origin::Background(Background::Rebuild)
+    }
+
+    /// The operation's next deadline.
+    pub(super) fn wake(&self) -> Time {
+        match self.phase {
+            Phase::Pause { until } => until.min(self.deadline),
+            Phase::Waiting | Phase::Joined { .. } => self.deadline,
+            _ => {
+                let hedge = self.round.hedge.map_or(Time::MAX, |(at, ..)| at);
+                self.deadline.min(self.round.resend_at).min(hedge)
+            }
+        }
+    }
+
+    /// Makes the session's next write later than this unacknowledged one, which may still appear. A timestamp that a
+    /// replica found too far ahead is skipped, because it would block the session.
+    pub(super) fn remember_attempt(&mut self) {
+        let (Phase::Write { context, .. }, Some(token)) = (&self.phase, &mut self.session) else { return };
+        let has_drifted = |entry: &Entry| entry.state == State::Refused(Refusal::Drift);
+        if let (Seen::Stamp(stamp), false) = (&context.seen, self.round.entries.iter().any(has_drifted)) {
+            token.dependencies.follow(stamp.hybrid);
+        }
+    }
+
+    /// The same request for each replica, in order of preference.
+    pub(super) fn ask_all(&self, cx: &Ctx, ask: Ask) -> Vec<Entry> {
+        self.ask_those(cx, ask, |_| true)
+    }
+
+    /// The same request for each wanted replica, in order of preference: this node, its zone, the others, those that have
+    /// stopped answering, then suspects.
+    pub(super) fn ask_those(&self, cx: &Ctx, ask: Ask, is_wanted: impl Fn(NodeId) -> bool) -> Vec<Entry> {
+        let local = cx.zone();
+        let mut owners = self.owners.all();
+        owners.retain(|member| is_wanted(member.node));
+        owners.sort_by_key(|member| {
+            let node = member.node;
+            let doubts = (cx.is_suspected(node), cx.unconfirmed.contains(&node), cx.silence(node));
+            (doubts, node != cx.config.node, member.zone != local)
+        });
+        let asks = std::iter::repeat_n(ask, owners.len());
+        owners.iter().zip(asks).map(|(member, ask)| Entry::new(member.node, ask)).collect()
+    }
+
+    /// Sends the request of one entry, for the first time or again.
+    pub(super) fn ask(&mut self, cx: &mut Ctx, at: usize) {
+        let call = cx.call(self.number, self.attempt);
+        let Some(entry) = self.round.entries.get_mut(at) else { return };
+        if entry.state == State::Unsent {
+            entry.asked = cx.now;
+        }
+        entry.state = State::Sent;
+        let node = entry.node;
+        let ask = entry.ask.clone();
+        let key = self.key.clone();
+        let manner = self.manner;
+        cx.send(node, Body::Request { call, key, manner, ask }, Urgency::Normal);
+    }
+
+    /// Counts an acknowledgement of the current round. Returns whether the level is met.
+    pub(super) fn acknowledge(&mut self, reply: Reply) -> bool {
+        self.round.tally.acknowledge(reply.from, reply.store, self.epoch, self.attempt);
+        self.round.tally.is_met()
+    }
+
+    /// Records in the operation's session that it has read or written a version.
+    ///
+    /// A tombstone counts as seen when it was `deleted`, because its purge is timed from then.
+    pub(super) fn remember(&mut self, cx: &Ctx, seen: &Seen, settled: Settled, deleted: Option<u32>) {
+        if let Some(token) = &mut self.session {
+            // An entry with an unknown time never expires.
+            let now = cx.seconds().unwrap_or(u32::MAX);
+            let when = deleted.filter(|deleted| *deleted > 0).map_or(now, |deleted| deleted.min(now));
+            token.dependencies.add(&self.key, seen, settled, when);
+        }
+    }
+
+    /// Whether the session saw the key so long ago that no hint or message can still carry that version.
+    pub(super) fn has_old_session_entry(&self, cx: &Ctx) -> bool {
+        let age = (cx.config.hints.life + cx.config.operation_max).as_secs();
+        let before = cx.seconds().map_or(0, |now| u64::from(now).saturating_sub(age) as u32);
+        self.session.as_ref().is_some_and(|token| token.dependencies.is_before(&self.key, before))
+    }
+
+    /// Whether the token has no room for another under-replicated key, and this read can make room by repairing.
+    pub(super) fn token_is_full(&self) -> bool {
+        !self.level.is_local() && self.session.as_ref().is_some_and(|token| token.dependencies.is_full())
+    }
+
+    /// How far this node's clock is ahead of the replicas that have rejected the timestamp, if that explains the rejections.
+    pub(super) fn drift(&self, cx: &Ctx) -> Option<Duration> {
+        let rejecting =
+            self.round.entries.iter().filter(|entry| entry.state == State::Refused(Refusal::Drift));
+        rejecting
+            .filter_map(|entry| cx.clock_lead(entry.node))
+            .filter(|lead| *lead > cx.config.drift_max)
+            .min()
+    }
+
+    /// The error to return if the operation ends now.
+    pub(super) fn failure(&self) -> Error {
+        let short = self.round.tally.standing();
+        let unanswered = Error::Unanswered { answered: short.have, needed: short.needed };
+        let indeterminate = Error::Indeterminate { acked: short.have, needed: short.needed };
+        let refusal = self.round.refusal();
+        if self.proposed.is_some() {
+            // The acknowledgements of this round are not those of the proposal.
+            return Error::Indeterminate { acked: 0, needed: short.needed };
+        }
+        match (&self.phase, refusal) {
+            (Phase::Read { is_behind: true, .. }, _) => Error::Behind,
+            (Phase::Pause { .. }, Some(refusal)) if !self.maybe_written => Error::Refused(refusal),
+            (Phase::Waiting | Phase::Pause { .. }, _) if self.maybe_written => indeterminate,
+            (Phase::Waiting | Phase::Pause { .. } | Phase::Joined { .. }, _) => unanswered,
+            (Phase::Mint | Phase::Write { .. }, _) if self.maybe_written => indeterminate,
+            (_, Some(refusal)) if self.round.tally.acknowledged() == 0 => Error::Refused(refusal),
+            (Phase::Read { .. } | Phase::Repair { .. } | Phase::Tag | Phase::Prepare { .. }, _) => unanswered,
+            (Phase::Accept { applied: false, .. }, _) => unanswered,
+            (Phase::Mint | Phase::Write { .. } | Phase::Accept { .. }, _) => indeterminate,
+        }
+    }
+}

@@ -1,0 +1,266 @@
+//! The read path: records, digests and session checks.
+
+use bytes::Bytes;
+use quorate_core::NodeId;
+use quorate_storage::Key;
+
+use super::pending::{Pending, Phase, ReadResult};
+use super::round::State;
+use super::shrink::{is_hidden, shrink};
+use super::{Coordinator, First, MALFORMED, UNEXPECTED};
+use crate::replication::context::Ctx;
+use crate::types::config::AskFirst;
+use crate::types::error::Error;
+use crate::types::io::Event;
+use crate::types::keyspace::{Manner, merge_all};
+use crate::types::level::Level;
+use crate::types::message::{Answer, Ask, Reply};
+use crate::types::operation::{Action, Context, Done, Seen};
+use crate::types::record::{Record, Takeover, digest};
+use crate::types::session::Settled;
+use crate::types::tally::Tally;
+use crate::types::view::Owners;
+
+/// The merged result of a read.
+pub(super) struct Found {
+    pub(super) record: Record,
+    /// The encoded record.
+    pub(super) bytes: Bytes,
+    pub(super) digest: u128,
+}
+
+impl Found {
+    fn of(replies: &[(NodeId, ReadResult)], manner: Manner) -> Self {
+        let mut records =
+            replies.iter().filter_map(|(_, reply)| Some((reply.digest, reply.record.as_deref()?)));
+        let Some((digest, (record, bytes))) = records.next() else {
+            return Self { record: Record::empty(manner), bytes: Bytes::new(), digest: 0 };
+        };
+        let mut found = Self { record: record.clone(), bytes: bytes.clone(), digest };
+        for (_, (record, _)) in records.filter(|(other, _)| *other != digest) {
+            // If there are too many siblings to merge, return those merged so far.
+            let _ = found.record.merge(record, Takeover::Whole);
+            found.digest = 0;
+        }
+        if found.digest == 0 {
+            found.encode();
+        }
+        found
+    }
+
+    fn encode(&mut self) {
+        self.bytes = self.record.encode();
+        self.digest = digest(Some(&self.bytes));
+    }
+
+    /// Whether a sibling depends on a missing version of its own key, which was past the grace period at the write.
+    fn lacks_cause(&self, key: &Key) -> bool {
+        let Record::Causal(set) = &self.record else { return false };
+        set.values().filter_map(|sibling| sibling.dependencies.seen(key)).any(|seen| !self.record.has(&seen))
+    }
+}
+
+impl Coordinator {
+    /// Asks the first replica for its record and the others for digests. All acceptors return records, because their
+    /// promises differ.
+    pub(super) fn start_read(&mut self, cx: &mut Ctx, mut pending: Box<Pending>) {
+        let rest = if pending.manner == Manner::Consensus { Ask::Read } else { Ask::Digest };
+        let mut asks = pending.ask_all(cx, rest);
+        asks.iter_mut().take(1).for_each(|entry| entry.ask = Ask::Read);
+        let first = if cx.config.ask == AskFirst::Everyone { First::Everyone } else { First::Enough };
+        pending.phase = Phase::Read { replies: Vec::new(), is_behind: false };
+        self.begin(cx, &mut pending, asks, first);
+        self.put(pending);
+    }
+
+    pub(super) fn on_read(&mut self, cx: &mut Ctx, mut pending: Box<Pending>, reply: Reply, answer: Answer) {
+        let result = match answer {
+            Answer::Record(None) => ReadResult { digest: 0, record: None },
+            Answer::Record(Some(bytes)) => match Record::decode(&bytes) {
+                Ok(record) if record.manner() == pending.manner => {
+                    if let Record::LastWriter(latest) = &record {
+                        // The reader's next write must get a later timestamp.
+                        let _ = cx.clock.observe(cx.now, latest.stamp.hybrid);
+                    }
+                    ReadResult { digest: digest(Some(&bytes)), record: Some(Box::new((record, bytes))) }
+                }
+                _ => return self.drop_reply(cx, pending, reply, MALFORMED),
+            },
+            Answer::Digest(digest) => ReadResult { digest, record: None },
+            _ => return self.drop_reply(cx, pending, reply, UNEXPECTED),
+        };
+        let is_met = pending.acknowledge(reply);
+        if let Phase::Read { replies, .. } = &mut pending.phase {
+            match replies.iter_mut().find(|(node, _)| *node == reply.from) {
+                // Keep a record in preference to a digest.
+                Some((_, known)) if known.record.is_some() && !result.is_whole() => {}
+                Some((_, known)) => *known = result,
+                None => replies.push((reply.from, result)),
+            }
+        }
+        if is_met { self.read_met(cx, pending) } else { self.put(pending) }
+    }
+
+    /// Enough replicas have answered. Checks that they agree, and that they have what the session has seen.
+    fn read_met(&mut self, cx: &mut Ctx, mut pending: Box<Pending>) {
+        let Phase::Read { replies, .. } = &pending.phase else { return self.put(pending) };
+        if pending.manner == Manner::Consensus {
+            return self.acceptors_read(cx, pending);
+        }
+        let is_known = |reply: &ReadResult| {
+            let same =
+                |(_, other): &(NodeId, ReadResult)| other.record.is_some() && other.digest == reply.digest;
+            reply.is_whole() || replies.iter().any(same)
+        };
+        let missing: Vec<NodeId> =
+            replies.iter().filter(|(_, reply)| !is_known(reply)).map(|(node, _)| *node).collect();
+        // A replica with another record may fail to send it, so the others are used if they suffice.
+        let counts = |node: NodeId| pending.round.tally.has(node) && !missing.contains(&node);
+        if !missing.is_empty() && pending.round.tally.short(counts).is_some() {
+            return self.fetch(cx, pending, &missing);
+        }
+        if let Some(node) = broken_clock(cx, replies) {
+            if let Phase::Read { replies, .. } = &mut pending.phase {
+                replies.retain(|(other, _)| *other != node);
+            }
+            pending.round.tally.withdraw(node);
+            return if pending.round.tally.is_met() {
+                self.read_met(cx, pending)
+            } else {
+                self.look_further(cx, pending)
+            };
+        }
+        let mut found = Found::of(replies, pending.manner);
+        if shrink(cx, &pending, &mut found.record) {
+            found.encode();
+        }
+        // A record of which only the digest is known may hold the required version.
+        let has_told =
+            |node: NodeId| replies.iter().any(|(known, _)| *known == node) && !missing.contains(&node);
+        if let Some(token) = &pending.session {
+            let answered = durability(cx, &pending.owners, has_told);
+            if found.lacks_cause(&pending.key) && answered < Settled::Quorum {
+                return self.look_further(cx, pending);
+            }
+            if let Some(seen) = token.dependencies.seen(&pending.key).filter(|seen| !found.record.has(seen)) {
+                // A version that a quorum held can only be missing from another quorum if it was purged. Any other
+                // may have been lost, with a disk or a corrupt record.
+                let was_safe = token.dependencies.is_settled(&pending.key);
+                let needed = if was_safe { Settled::Quorum } else { Settled::Everywhere };
+                if !pending.has_old_session_entry(cx) || answered < needed {
+                    return self.look_further(cx, pending);
+                }
+                let is_older = matches!(seen, Seen::Stamp(_)) && !found.record.values().is_empty();
+                if let Some(token) = &mut pending.session {
+                    token.dependencies.forget(&pending.key);
+                }
+                if !was_safe || is_older {
+                    return self.finish(cx, pending, Err(Error::SessionExpired));
+                }
+            }
+        }
+        if let Phase::Read { is_behind, .. } = &mut pending.phase {
+            *is_behind = false;
+        }
+        pending.level = match pending.action {
+            Action::Put { level, .. } => level,
+            Action::PutSloppy { sloppy, .. } => Level::AtLeast(sloppy.nodes.max(1)),
+            _ => return self.repair(cx, pending, found),
+        };
+        if pending.manner != Manner::Causal {
+            return self.start_latest(cx, pending);
+        }
+        // This read has checked an old session entry for a causal write.
+        if let (Some(token), Some(now)) = (&mut pending.session, cx.seconds()) {
+            token.dependencies.renew(&pending.key, now);
+        }
+        self.start_mint(cx, pending);
+    }
+
+    /// Fetches the records of which only a digest is known.
+    fn fetch(&mut self, cx: &mut Ctx, mut pending: Box<Pending>, missing: &[NodeId]) {
+        for at in 0..pending.round.entries.len() {
+            let entry = &mut pending.round.entries[at];
+            if missing.contains(&entry.node) && entry.ask != Ask::Read {
+                entry.ask = Ask::Read;
+                pending.ask(cx, at);
+                pending.round.resend_at = cx.now + cx.config.resend_after;
+            }
+        }
+        self.put(pending);
+    }
+
+    /// No reply has what the session has seen. Asks the remaining replicas, and later the others again.
+    fn look_further(&mut self, cx: &mut Ctx, mut pending: Box<Pending>) {
+        if let Phase::Read { is_behind, .. } = &mut pending.phase {
+            *is_behind = true;
+        }
+        for at in 0..pending.round.entries.len() {
+            pending.round.entries[at].ask = Ask::Read;
+            match pending.round.entries[at].state {
+                State::Unsent => pending.ask(cx, at),
+                // The resend timer asks it again.
+                State::Answered => pending.round.entries[at].state = State::Sent,
+                State::Sent | State::Refused(_) => {}
+            }
+        }
+        self.put(pending);
+    }
+
+    pub(super) fn read_done(
+        &mut self,
+        cx: &mut Ctx,
+        mut pending: Box<Pending>,
+        merged: &Record,
+        settled: Settled,
+    ) {
+        if pending.manner == Manner::Register {
+            return self.finish(cx, pending, Ok(Done::Value(merged.values().pop())));
+        }
+        if let Some(token) = &mut pending.session {
+            let mut causes = merged.dependencies();
+            // Dependencies on this key are satisfied by the record, or were abandoned.
+            causes.forget(&pending.key);
+            token.dependencies.merge(&causes);
+        }
+        let mut values = if is_hidden(cx, merged) { Vec::new() } else { merged.values() };
+        let merge = cx.config.keyspaces.get(&pending.key.keyspace).and_then(|keyspace| keyspace.merge);
+        if let (Some(merge), [first, others @ ..]) = (merge, &values[..]) {
+            match merge_all(merge, first, others) {
+                Some(merged) => values = vec![merged],
+                None => cx.event(Event::Unmerged { key: pending.key.clone() }),
+            }
+        }
+        let seen = merged.seen();
+        if pending.session.is_some() && settled < Settled::Everywhere && seen != Seen::Nothing {
+            self.follow_spread(&pending, &seen, Some(digest(Some(&merged.encode()))));
+        }
+        pending.remember(cx, &seen, settled, merged.tombstone());
+        let context = Context { seen, writes: merged.writes(), ttl: None };
+        self.finish(cx, pending, Ok(Done::Read { values, context }));
+    }
+}
+
+/// Finds a replica that alone holds a last-writer-wins record from the far future, which would hide later writes.
+fn broken_clock(cx: &Ctx, replies: &[(NodeId, ReadResult)]) -> Option<NodeId> {
+    let is_broken = |reply: &ReadResult| {
+        matches!(
+            reply.record.as_deref(),
+            Some((Record::LastWriter(latest), _)) if cx.is_implausible(latest.stamp.hybrid.time())
+        ) && cx.view.replicas > 1
+            && replies.iter().filter(|(_, other)| other.digest == reply.digest).count() == 1
+    };
+    replies.iter().find(|(_, reply)| is_broken(reply)).map(|(node, _)| *node)
+}
+
+/// How widely a version is replicated, if the nodes for which `has` is true hold it.
+pub(super) fn durability(cx: &Ctx, owners: &Owners, has: impl Fn(NodeId) -> bool) -> Settled {
+    let meets = |level| Tally::new(owners, level, cx.zone(), cx.epoch, 0).short(&has).is_none();
+    if meets(Level::ALL) {
+        Settled::Everywhere
+    } else if meets(Level::QUORUM) {
+        Settled::Quorum
+    } else {
+        Settled::Somewhere
+    }
+}

@@ -1,0 +1,120 @@
+//! One round of requests to the replicas of a key.
+
+use std::hash::{Hash, Hasher};
+use std::time::Duration;
+
+use quorate_core::{Fingerprint, NodeId, Time};
+
+use crate::types::config::{Hedge, reply_timeout};
+use crate::types::error::Refusal;
+use crate::types::message::Ask;
+use crate::types::tally::Tally;
+
+/// The requests of one round, and the count of their acknowledgements.
+#[derive(Clone, Debug)]
+pub(super) struct Round {
+    pub(super) tally: Tally,
+    /// In the order in which they are asked.
+    pub(super) entries: Vec<Entry>,
+    pub(super) resend_at: Time,
+    /// Consecutive resends to silent replicas.
+    resends: u32,
+    /// Whether anything was sent again.
+    pub(super) has_resent: bool,
+    /// When to ask one more replica, under which policy, and the wait until the next hedge.
+    pub(super) hedge: Option<(Time, Hedge, Duration)>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Entry {
+    pub(super) node: NodeId,
+    pub(super) ask: Ask,
+    pub(super) state: State,
+    /// When the request was first sent.
+    pub(super) asked: Time,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(super) enum State {
+    Unsent,
+    Sent,
+    Answered,
+    Refused(Refusal),
+}
+
+impl Entry {
+    pub(super) fn new(node: NodeId, ask: Ask) -> Self {
+        Self { node, ask, state: State::Unsent, asked: Time::ZERO }
+    }
+}
+
+impl Round {
+    pub(super) fn new(tally: Tally, entries: Vec<Entry>) -> Self {
+        Self { tally, entries, resend_at: Time::MAX, resends: 0, has_resent: false, hedge: None }
+    }
+
+    /// The wait before the next resend: longer for large values, and doubled from the second resend on.
+    pub(super) fn resend_delay(&self, resend_after: Duration) -> Duration {
+        let bytes = match self.entries.first().map(|entry| &entry.ask) {
+            Some(
+                Ask::Write { record: bytes }
+                | Ask::Accept { proposal: bytes, .. }
+                | Ask::Mint { value: Some(bytes), .. },
+            ) => bytes.len(),
+            _ => 0,
+        };
+        reply_timeout(resend_after, bytes)
+            .saturating_mul(1 << self.resends.saturating_sub(1).min(DOUBLINGS_MAX))
+    }
+
+    /// Counts a resend. Replicas that refuse have answered, so their links are not congested.
+    pub(super) fn back_off(&mut self) {
+        let is_silent = self.entries.iter().any(|entry| entry.state == State::Sent);
+        self.resends = if is_silent { self.resends.saturating_add(1) } else { 0 };
+    }
+
+    /// Adds a request, and returns its index.
+    pub(super) fn add(&mut self, node: NodeId, ask: Ask) -> usize {
+        self.entries.push(Entry::new(node, ask));
+        self.entries.len() - 1
+    }
+
+    /// How many entries, from the first, would meet the level.
+    pub(super) fn enough(&self, is_suspected: impl Fn(NodeId) -> bool) -> usize {
+        let meets = |count: usize| {
+            let is_counted = |node| self.entries[..count].iter().any(|entry| entry.node == node);
+            self.tally.short(|node| is_counted(node) && !is_suspected(node)).is_none()
+        };
+        (1..self.entries.len()).find(|count| meets(*count)).unwrap_or(self.entries.len())
+    }
+
+    /// Whether a node has answered, or still may.
+    pub(super) fn is_usable(&self, node: NodeId) -> bool {
+        let has_given_up =
+            |entry: &Entry| matches!(entry.state, State::Refused(refusal) if refusal.is_final());
+        self.tally.has(node) || self.entries.iter().any(|entry| entry.node == node && !has_given_up(entry))
+    }
+
+    /// The first refusal, if all nodes that were asked have refused.
+    pub(super) fn refusal(&self) -> Option<Refusal> {
+        let mut refusals = self.entries.iter().filter_map(|entry| match entry.state {
+            State::Unsent => None,
+            State::Refused(refusal) => Some(Some(refusal)),
+            State::Sent | State::Answered => Some(None),
+        });
+        let first = refusals.next()??;
+        refusals.all(|refusal| refusal.is_some()).then_some(first)
+    }
+
+    pub(super) fn fingerprint(&self) -> u64 {
+        let mut hasher = Fingerprint::default();
+        for entry in &self.entries {
+            (entry.node, entry.state).hash(&mut hasher);
+        }
+        self.tally.acknowledged().hash(&mut hasher);
+        hasher.finish()
+    }
+}
+
+/// Bounds the delay after a partition heals.
+const DOUBLINGS_MAX: u32 = 3;

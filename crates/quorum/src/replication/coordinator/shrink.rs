@@ -1,0 +1,81 @@
+//! Shrinks the record that a read has found: drops an expired value, or compacts a set, map or counter.
+
+use quorate_core::Time;
+
+use super::Background;
+use super::pending::{Origin, Pending, Phase, ReadResult};
+use crate::replication::context::Ctx;
+use crate::types::record::Record;
+
+/// Returns whether the record has changed. The read must then write it back before it replies.
+pub(super) fn shrink(cx: &Ctx, pending: &Pending, record: &mut Record) -> bool {
+    match record {
+        _ if pending.is_rebuild() => false,
+        Record::LastWriter(latest) => {
+            let has_expired =
+                latest.expires.is_some_and(|time| has_passed(cx, time) && most_clocks_agree(cx, time));
+            has_expired && latest.value.take().is_some()
+        }
+        // During a membership change, the joining replicas may still lack the record.
+        Record::Crdt(state)
+            if pending.origin == Origin::Background(Background::Cleanup) && cx.view.next.is_none() =>
+        {
+            if state.is_compacting() {
+                state.compact(lowest_generation(pending));
+                return !state.is_compacting();
+            }
+            let starts = state.tombstone().is_none() && is_crowded(cx, state.metadata_len());
+            if starts {
+                state.start_generation();
+            }
+            starts
+        }
+        _ => false,
+    }
+}
+
+/// Whether a value has expired by this node's clock alone. The reader does not get it, but the replicas keep it, so that
+/// one wrong clock deletes nothing.
+pub(super) fn is_hidden(cx: &Ctx, record: &Record) -> bool {
+    let Record::LastWriter(latest) = record else { return false };
+    latest.expires.is_some_and(|time| has_passed(cx, time) && !most_clocks_agree(cx, time))
+}
+
+fn has_passed(cx: &Ctx, time: Time) -> bool {
+    cx.clock.time(cx.now).is_some_and(|now| now >= time)
+}
+
+/// Whether `time`, which has passed here, has also passed on most known clocks of the members, within the allowed skew.
+fn most_clocks_agree(cx: &Ctx, time: Time) -> bool {
+    let mut agreeing = 1;
+    let mut others = 0;
+    for wall in cx.peers().into_iter().filter_map(|peer| cx.peer_wall(peer)) {
+        if wall + cx.config.drift_max >= time {
+            agreeing += 1;
+        } else {
+            others += 1;
+        }
+    }
+    agreeing > others
+}
+
+/// The lowest generation in which any replica may still write. The read was of all replicas.
+fn lowest_generation(pending: &Pending) -> u32 {
+    let Phase::Read { replies, .. } = &pending.phase else { return 0 };
+    let generation = |reply: &ReadResult| {
+        // A replica that has sent a digest has the record of another one.
+        let same = replies.iter().filter(|(_, other)| other.digest == reply.digest);
+        match same.filter_map(|(_, other)| other.record.as_deref()).next() {
+            Some((Record::Crdt(state), _)) => state.generation(),
+            _ => 0,
+        }
+    };
+    replies.iter().map(|(_, reply)| generation(reply)).min().unwrap_or(0)
+}
+
+/// Whether a set, map or counter with this many writers and removed dots needs a compaction.
+pub(crate) fn is_crowded(cx: &Ctx, metadata_len: usize) -> bool {
+    metadata_len > cx.cap(METADATA_MAX)
+}
+
+const METADATA_MAX: usize = 16;

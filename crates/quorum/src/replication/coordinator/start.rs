@@ -1,0 +1,312 @@
+//! Validates an operation and starts or restarts its first phase.
+
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_core::Time;
+use quorate_storage::Key;
+
+use super::Coordinator;
+use super::overtaken::Overtaken;
+use super::pending::{Origin, Pending, Phase};
+use super::round::Round;
+use crate::replication::context::Ctx;
+use crate::replication::peers::Peers;
+use crate::types::crdt::Update;
+use crate::types::error::Error;
+use crate::types::io::Output;
+use crate::types::keyspace::{Kind, Manner};
+use crate::types::level::{Level, Sloppy};
+use crate::types::message::Epoch;
+use crate::types::operation::{Action, Change, Operation, OperationId};
+use crate::types::session::{Floor, Token};
+use crate::types::tally::{Short, Tally};
+use crate::types::version::Ordinal;
+use crate::types::view::{Member, Owners};
+
+impl Coordinator {
+    pub(crate) fn operate(&mut self, cx: &mut Ctx, peers: &mut Peers, id: OperationId, operation: Operation) {
+        match self.prepare_operation(cx, peers, id, operation) {
+            Ok(pending) => self.start(cx, pending),
+            Err(error) => cx.outbox.push(Output::Reply { id, result: Err(error.into()) }),
+        }
+    }
+
+    /// Validates an operation, and rejects it if too few replicas are available.
+    fn prepare_operation(
+        &mut self,
+        cx: &mut Ctx,
+        peers: &mut Peers,
+        id: OperationId,
+        operation: Operation,
+    ) -> Result<Box<Pending>, Error> {
+        let Operation { key, action, deadline, mut session } = operation;
+        let invalid = |field, reason| Err(Error::Invalid { field, reason });
+        let deadline = deadline.min(cx.now + cx.config.operation_max);
+        if deadline <= cx.now {
+            return Err(Error::TooLate);
+        }
+        if let Some(peer) = peers.claimant(cx) {
+            return Err(Error::Mismatch { peer, field: "cluster" });
+        }
+        let limit = cx.config.operations_max;
+        if self.len() >= limit {
+            return Err(Error::Overloaded { limit });
+        }
+        if key.bytes.len() > Key::BYTES_MAX {
+            return invalid("key", "exceeds 4,096 bytes");
+        }
+        let Some(keyspace) = cx.config.keyspaces.get(&key.keyspace) else {
+            return invalid("key", "its keyspace is not in `Config::keyspaces`");
+        };
+        let manner = keyspace.manner;
+        if !suits(&action, manner) {
+            return invalid("action", "not supported by the keyspace's consistency mode");
+        }
+        if let Some(feature) = new_feature(&action, keyspace.kind(), session.is_some())? {
+            if let Some(peer) = peers.member_without_features(cx) {
+                return Err(Error::Unsupported { peer, feature });
+            }
+        }
+        let value_bytes = value(&action).map_or(0, Bytes::len);
+        if value_bytes > cx.config.value_bytes_max {
+            return invalid("value", "exceeds `Config::value_bytes_max`");
+        }
+        let (mut level, sloppy) = match &action {
+            Action::Read { level } | Action::Put { level, .. } => (*level, None),
+            Action::PutSloppy { sloppy, .. } => (Level::AtLeast(sloppy.nodes.max(1)), Some(*sloppy)),
+            _ => (Level::QUORUM, None),
+        };
+        let owners = cx.owners(&key);
+        if let Some(token) = &mut session {
+            self.settle_session(cx, token);
+            self.tokens_have_epochs = peers.all_are_upgraded(cx);
+            if let Action::Read { .. } = action {
+                level = session_level(cx, token, &key, level, &owners);
+            }
+        }
+        let place = (key, manner, owners);
+        let mut pending = Pending::new(cx, Origin::Application(id), place, action, deadline, session);
+        if pending.level != level {
+            pending.level = level;
+            pending.round.tally = empty_tally(cx, &pending.owners, level);
+        }
+        pending.sloppy = sloppy;
+        let alive = |node| !cx.is_suspected(node) && peers.rejected(node).is_none();
+        let short = match sloppy {
+            None => pending.round.tally.short(alive),
+            Some(sloppy) => {
+                // A causal write needs one replica to assign its dot.
+                let one = (manner == Manner::Causal).then(|| empty_tally(cx, &pending.owners, Level::ONE));
+                one.and_then(|one| one.short(alive)).or_else(|| sloppy_shortfall(cx, sloppy, &pending.owners))
+            }
+        };
+        let Some(short) = short else { return Ok(pending) };
+        for Member { node: peer, .. } in pending.owners.all() {
+            if let Some(field) = peers.rejected(peer) {
+                peers.greet(cx, peer);
+                return Err(Error::Mismatch { peer, field });
+            }
+        }
+        Err(Error::Unavailable { alive: short.have, needed: short.needed })
+    }
+
+    /// Starts an operation that has had no effect yet.
+    pub(super) fn start(&mut self, cx: &mut Ctx, mut pending: Box<Pending>) {
+        match (&pending.action, pending.manner) {
+            (Action::Read { .. } | Action::ReadRegister | Action::Change(Change::Read), _) => {
+                self.start_read(cx, pending)
+            }
+            _ if pending.is_update(cx) => self.start_tag(cx, pending),
+            // This node may have been removed, and its readers would not see what the write depends on.
+            (Action::Put { .. } | Action::PutSloppy { .. }, _)
+                if !pending.maybe_written
+                    && pending.session.as_ref().is_some_and(|it| it.epoch > cx.view.epoch) =>
+            {
+                pending.level = Level::QUORUM;
+                self.start_read(cx, pending);
+            }
+            // The version that the write would depend on may have been purged.
+            (_, Manner::Causal) if pending.attempt == 0 && pending.has_old_session_entry(cx) => {
+                pending.level = Level::ONE;
+                self.start_read(cx, pending);
+            }
+            (Action::Put { .. } | Action::PutSloppy { .. }, Manner::Causal) => self.start_mint(cx, pending),
+            (Action::Put { .. } | Action::PutSloppy { .. }, _) => self.start_latest(cx, pending),
+            (Action::WriteRegister { .. }, _) => self.start_tag(cx, pending),
+            (Action::Change(_), _) => self.start_change(cx, pending),
+        }
+    }
+
+    /// Continues after a pause or a reservation.
+    pub(super) fn resume(&mut self, cx: &mut Ctx, mut pending: Box<Pending>) {
+        pending.wants_number = false;
+        match &pending.action {
+            Action::Change(_) => self.propose(cx, pending),
+            _ => self.start(cx, pending),
+        }
+    }
+
+    /// Continues in a new epoch.
+    pub(super) fn restart(&mut self, cx: &mut Ctx, mut pending: Box<Pending>) {
+        self.leave_repair(cx, &pending, None);
+        match std::mem::replace(&mut pending.phase, Phase::Waiting) {
+            phase @ (Phase::Waiting | Phase::Pause { .. } | Phase::Mint) => {
+                pending.phase = phase;
+                self.put(pending);
+            }
+
+            Phase::Read { .. } | Phase::Repair { .. } | Phase::Joined { .. } => self.start_read(cx, pending),
+            Phase::Tag => self.start_tag(cx, pending),
+            Phase::Write { record, context } => {
+                pending.maybe_written = true;
+                self.write(cx, pending, record, context, None);
+            }
+            Phase::Prepare { .. } => self.propose(cx, pending),
+            phase @ Phase::Accept { .. } => {
+                // Part of a quorum may have accepted it in the old epoch: the next round finds out.
+                pending.phase = phase;
+                self.outbid(cx, pending, Ordinal::ZERO);
+            }
+        }
+    }
+}
+
+impl Pending {
+    /// Creates an operation at the level that its action names.
+    pub(super) fn new(
+        cx: &mut Ctx,
+        origin: Origin,
+        (key, manner, owners): (Key, Manner, Owners),
+        action: Action,
+        deadline: Time,
+        session: Option<Token>,
+    ) -> Box<Pending> {
+        let level = match &action {
+            Action::Read { level } | Action::Put { level, .. } => *level,
+            _ => Level::QUORUM,
+        };
+        let tally = empty_tally(cx, &owners, level);
+        Box::new(Pending {
+            number: cx.outbox.next_number(),
+            origin,
+            key,
+            manner,
+            action,
+            deadline,
+            session,
+            level,
+            sloppy: None,
+            fallbacks: BTreeSet::new(),
+            owners,
+            epoch: Epoch::default(),
+            attempt: 0,
+            phase: Phase::Waiting,
+            round: Round::new(tally, Vec::new()),
+            wants_number: false,
+            proposed: None,
+            maybe_written: false,
+            overtaken: Overtaken::default(),
+            updating: Default::default(),
+            outbid: 0,
+            timer: None,
+        })
+    }
+}
+
+/// How far a sloppy write falls short if each live replica takes it, and a fallback node for each of the rest.
+fn sloppy_shortfall(cx: &Ctx, sloppy: Sloppy, owners: &Owners) -> Option<Short> {
+    let needed = usize::from(sloppy.nodes.max(1));
+    let is_alive = |member: &&Member| !cx.is_suspected(member.node);
+    let all = owners.all();
+    let own: BTreeSet<u64> = all.iter().filter(is_alive).map(|member| member.host).collect();
+    let most = own.len() + all.iter().filter(|member| !is_alive(member)).count();
+    let others = cx.view.nodes().into_iter().filter(|node| !owners.has(*node));
+    let others = others.filter_map(|node| cx.view.member(node)).filter(is_alive);
+    let have = others.map(|member| member.host).chain(own).collect::<BTreeSet<_>>().len().min(most);
+    (have < needed).then_some(Short { have, needed })
+}
+
+fn empty_tally(cx: &Ctx, owners: &Owners, level: Level) -> Tally {
+    Tally::new(owners, level, cx.zone(), Epoch::default(), 0).sized_for(&cx.view, cx.next_replicas())
+}
+
+/// Raises a read's level as far as the session requires.
+fn session_level(cx: &Ctx, token: &Token, key: &Key, mut level: Level, owners: &Owners) -> Level {
+    let dependencies = &token.dependencies;
+    let majority = owners.sets().map(|set| set.len() / 2 + 1).max().unwrap_or(1) as u8;
+    // This applies to tracked keys too: the entry may name an older version, or a sibling, of the evicted one.
+    level = at_least(level, dependencies.floor(key), majority);
+    if token.epoch > cx.view.epoch {
+        // This node may have been removed. A quorum tells it so.
+        level = at_least(level, Floor::Quorum, majority);
+    }
+    if dependencies.is_full() && !level.is_local() {
+        // A version on a quorum is cheaper to evict. A zone-local read is exempt, because other zones may be
+        // unreachable.
+        level = at_least(level, Floor::Quorum, majority);
+    }
+    level
+}
+
+/// The stronger of the level and the floor.
+fn at_least(level: Level, floor: Floor, majority: u8) -> Level {
+    match (floor, level) {
+        (Floor::Any, _) | (_, Level::All) => level,
+        (Floor::All, _) => Level::All,
+        (Floor::Quorum, Level::AtLeast(count)) => Level::AtLeast(count.max(majority)),
+        (Floor::Quorum, Level::EachQuorum) => level,
+        (Floor::Quorum, _) => Level::Quorum,
+    }
+}
+
+/// Validates the use of a data type or a time to live. Names the feature if the action writes a record that needs it.
+fn new_feature(action: &Action, kind: Kind, has_session: bool) -> Result<Option<&'static str>, Error> {
+    let invalid = |field, reason| Err(Error::Invalid { field, reason });
+    let ttl = match action {
+        Action::Put { context, .. } | Action::PutSloppy { context, .. } => context.ttl.as_deref(),
+        _ => None,
+    };
+    if let Some(ttl) = ttl {
+        if kind != Kind::Plain(Manner::LastWriter) {
+            return invalid("ttl", "only a last-writer-wins value can expire");
+        }
+        if !TTL_RANGE.contains(ttl) {
+            return invalid("ttl", "must be between a millisecond and 100 years");
+        }
+        return Ok(Some("a time to live"));
+    }
+    let Kind::Crdt(data_type) = kind else { return Ok(None) };
+    let is_update = |value: &Bytes| Update::decode(value.clone()).is_ok_and(|it| it.data_type == data_type);
+    match action {
+        _ if has_session => invalid("session", "sets, maps and counters have no sessions"),
+        Action::Read { .. } => Ok(None),
+        Action::Put { value: Some(value), .. } if is_update(value) => Ok(Some("sets, maps and counters")),
+        _ => invalid("action", "not an `Update` of the keyspace's data type"),
+    }
+}
+
+fn suits(action: &Action, manner: Manner) -> bool {
+    match action {
+        Action::Read { .. } | Action::Put { .. } | Action::PutSloppy { .. } => {
+            matches!(manner, Manner::Causal | Manner::LastWriter)
+        }
+        Action::ReadRegister | Action::WriteRegister { .. } => manner == Manner::Register,
+        Action::Change(_) => manner == Manner::Consensus,
+    }
+}
+
+fn value(action: &Action) -> Option<&Bytes> {
+    match action {
+        Action::Put { value, .. } | Action::PutSloppy { value, .. } | Action::WriteRegister { value } => {
+            value.as_ref()
+        }
+        Action::Change(Change::Set(value) | Change::CompareAndSet { new: value, .. }) => value.as_ref(),
+        Action::Read { .. } | Action::ReadRegister | Action::Change(Change::Read) => None,
+    }
+}
+
+const TTL_RANGE: RangeInclusive<Duration> =
+    Duration::from_millis(1)..=Duration::from_secs(100 * 366 * 86_400);

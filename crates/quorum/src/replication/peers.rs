@@ -1,0 +1,423 @@
+//! The handshake that precedes all other traffic from a peer.
+//!
+//! Two nodes check that they belong to one cluster and place keys alike. Each also reports the other's last known
+//! [`Mark`](crate::types::envelope::Mark), which reveals storage that was restored from an old copy. Messages from a peer are held until it has
+//! answered in this process incarnation, and again after a view change.
+
+mod addresses;
+mod drift;
+mod encoding;
+mod features;
+mod flight;
+mod forsaken;
+mod marks;
+pub(crate) mod origin;
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::BytesMut;
+use quorate_core::{NodeId, StoreId, Time};
+use quorate_storage::io::Urgency;
+use xxhash_rust::xxh3::xxh3_64;
+
+use self::encoding::Encoding;
+use self::flight::{Flight, Transfer};
+pub(crate) use self::marks::Marks;
+use crate::replication::context::Ctx;
+use crate::replication::context::metadata::Leftovers;
+use crate::types::envelope::addresses::Addresses;
+use crate::types::envelope::{Envelope, Hello, Payload, Provenance, Support, Version};
+use crate::types::io::Event;
+use crate::types::message::Body;
+use crate::types::view::{PlannedView, View};
+use crate::types::wire::put_view;
+
+/// What this process incarnation knows about other nodes.
+#[derive(Clone, Debug)]
+pub(crate) struct Peers {
+    links: BTreeMap<NodeId, Link>,
+    /// Messages that wait for a handshake, with their arrival times.
+    held: VecDeque<(Time, NodeId, Envelope)>,
+    /// While starting, the node serves nothing: the time of the next round of greetings, and the end of the wait.
+    starting: Option<(Time, Time)>,
+    marks: Marks,
+    /// The last peer of another cluster whose roster has another store for this node's ID, and when it said so.
+    claim: Option<(NodeId, Time)>,
+    drift: drift::Drift,
+    pub(crate) encoding: Encoding,
+    /// Whether all members were known to read record format 2.
+    pub(crate) has_features: bool,
+    pub(crate) addresses: Addresses,
+    pub(crate) origin: origin::Origin,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Link {
+    state: State,
+    /// The view epoch in which the two nodes were found to agree.
+    agreed: u64,
+    /// The first setting that differs.
+    mismatch: Option<&'static str>,
+    greet_at: Time,
+    /// The store ID that a peer on wire format 1 knows this node by. It answers no other.
+    alias: Option<StoreId>,
+    /// The counters of this node's latest marks that were sent and acknowledged.
+    sent: u64,
+    acknowledged: u64,
+    flight: Flight,
+    support: Option<Support>,
+    features: Option<Support>,
+    /// The view epoch of the peer's latest hello.
+    epoch: u64,
+    /// The version of that hello.
+    version: Version,
+    /// Whether that hello showed this node's cluster, or any cluster to new storage.
+    is_related: bool,
+    /// Whether the peer caught up without this node's records.
+    has_forsaken: bool,
+}
+
+/// How far a peer vouches for a view that it sends.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Witness {
+    /// A node of this cluster, which adopts only views that are agreed or need no agreement.
+    Known,
+    /// Such a node that may belong to another cluster.
+    Unknown,
+    /// New storage that may have the view only from its configuration.
+    Configured,
+    /// A release up to 0.1.1.
+    Older,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum State {
+    #[default]
+    Unknown,
+    /// The peer runs 0.1.0, which has no handshake.
+    Legacy,
+    Verified(StoreId),
+    Rejected,
+}
+
+impl Peers {
+    pub(crate) fn new(cx: &Ctx, marks: Marks) -> Self {
+        let starting = Some((cx.now, cx.now + cx.config.handshake_wait()));
+        Self {
+            links: BTreeMap::new(),
+            held: VecDeque::new(),
+            starting,
+            marks,
+            claim: None,
+            drift: drift::Drift::default(),
+            encoding: Encoding::default(),
+            has_features: false,
+            addresses: Addresses::default(),
+            origin: origin::Origin::default(),
+        }
+    }
+
+    pub(crate) fn is_starting(&self) -> bool {
+        self.starting.is_some()
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        self.starting.map(|(greet, end)| greet.min(end)).into_iter().chain(self.marks.deadline()).min()
+    }
+
+    /// The setting for which a peer is rejected, if it is.
+    pub(crate) fn rejected(&self, peer: NodeId) -> Option<&'static str> {
+        self.links.get(&peer).filter(|link| link.state == State::Rejected)?.mismatch
+    }
+
+    pub(crate) fn mismatches(&self) -> Vec<(NodeId, &'static str)> {
+        self.links.iter().filter_map(|(peer, link)| Some((*peer, link.mismatch?))).collect()
+    }
+
+    /// Whether a peer has confirmed the view of this epoch, or has no way to.
+    #[cfg(feature = "driver")]
+    pub(crate) fn agrees(&self, peer: NodeId, epoch: u64) -> bool {
+        self.links.get(&peer).is_some_and(|link| link.state == State::Legacy || link.agreed == epoch)
+    }
+
+    /// Whether a peer of this cluster is rejected because it has another view of the current epoch.
+    pub(crate) fn is_rival(&self, cx: &Ctx, peer: NodeId) -> bool {
+        let is_current = self.links.get(&peer).is_some_and(|link| link.epoch == cx.view.epoch);
+        is_current && !self.is_starting() && self.rejected(peer) == Some("view")
+    }
+
+    /// Whether a peer is known to run a release up to 0.1.1, which takes no part in procedures.
+    pub(crate) fn is_older(&self, peer: NodeId) -> bool {
+        self.links
+            .get(&peer)
+            .is_some_and(|link| link.state != State::Unknown && link.version.provenance().is_none())
+    }
+
+    /// Whether a peer is known to take part in state transfer and handover by digests.
+    pub(crate) fn exchanges_digests(&self, peer: NodeId) -> bool {
+        self.links.get(&peer).is_some_and(|link| matches!(link.version, Version::V4(_)))
+    }
+
+    /// A running node of another cluster that lists this node's ID, while this node is its own only member. It may have lost
+    /// its disk, and bootstrapped a cluster by mistake.
+    pub(crate) fn claimant(&self, cx: &Ctx) -> Option<NodeId> {
+        let is_alone = cx.view.members.len() == 1 && cx.view.next.is_none() && cx.is_member();
+        self.claim.filter(|(_, heard)| is_alone && cx.now.since(*heard) < CLAIM_LIFE).map(|(peer, _)| peer)
+    }
+
+    /// Finds out whether the claimant still runs.
+    pub(crate) fn recheck_claims(&mut self, cx: &mut Ctx) {
+        let is_due = self.claim.is_some_and(|(_, heard)| cx.now.since(heard) >= CLAIM_LIFE / 5);
+        if let Some(peer) = self.claimant(cx).filter(|_| is_due) {
+            self.greet(cx, peer);
+        }
+    }
+
+    pub(crate) fn has_older_member(&self, cx: &Ctx) -> bool {
+        cx.view.members.iter().any(|member| self.is_older(member.node))
+    }
+
+    /// Whether a peer on new storage has been started with a later view, so that it cannot catch up in this one.
+    pub(crate) fn is_ahead(&self, cx: &Ctx, peer: NodeId) -> bool {
+        let is_ahead = |link: &Link| {
+            link.epoch > cx.view.epoch && link.version.provenance().is_some_and(|it| it.is_configured)
+        };
+        self.links.get(&peer).is_some_and(is_ahead)
+    }
+
+    pub(crate) fn witness(&self, peer: NodeId, value: &PlannedView) -> Witness {
+        match self.links.get(&peer).and_then(|link| Some((link.version.provenance()?, link.is_related))) {
+            None => Witness::Older,
+            Some((provenance, _)) if provenance.is_configured && value.plan.is_none() => Witness::Configured,
+            Some((_, true)) => Witness::Known,
+            Some((_, false)) => Witness::Unknown,
+        }
+    }
+
+    /// Whether the handshake with this store has succeeded, in whichever view.
+    pub(crate) fn has_met(&self, peer: NodeId, store: StoreId) -> bool {
+        !self.is_starting() && self.state(peer) == State::Verified(store)
+    }
+
+    fn state(&self, peer: NodeId) -> State {
+        self.links.get(&peer).map_or(State::Unknown, |link| link.state)
+    }
+
+    /// Releases the queued messages to the driver, with the hellos and pings that must accompany them.
+    pub(crate) fn flush(&mut self, cx: &mut Ctx) {
+        while let Some((to, body, urgency)) = cx.outbox.next_unreleased() {
+            let transfer = Transfer::of(body, urgency);
+            let is_sent = self.before_send(cx, to, transfer);
+            cx.outbox.resolve(is_sent);
+            if transfer.is_some() {
+                self.probe(cx, to, urgency);
+            }
+        }
+    }
+
+    /// Bounds the state kept for non-members.
+    pub(crate) fn prune(&mut self, cx: &mut Ctx) {
+        if self.links.len() > 4 * View::MEMBERS_MAX {
+            self.links.retain(|peer, _| cx.view.member(*peer).is_some());
+            cx.peer_clocks.retain(|peer, _| self.links.contains_key(peer));
+        }
+    }
+
+    /// The peer has rejected a hello, so it runs 0.1.0.
+    pub(crate) fn legacy_detected(&mut self, cx: &mut Ctx, peer: NodeId) {
+        let lacking = Some(Support::Lacking);
+        self.links.insert(
+            peer,
+            Link { state: State::Legacy, support: lacking, features: lacking, ..Link::default() },
+        );
+        cx.peer_clocks.remove(&peer);
+    }
+
+    pub(crate) fn is_verified(&self, cx: &Ctx, from: NodeId, message: &Envelope) -> bool {
+        let Some(link) = self.links.get(&from).filter(|_| !self.is_starting()) else {
+            return false;
+        };
+        // A message of another epoch counts for nothing, but makes the nodes exchange their views.
+        let is_agreed = link.agreed == cx.view.epoch || message.epoch.view != cx.view.epoch;
+        link.state == State::Legacy || (link.state == State::Verified(message.store) && is_agreed)
+    }
+
+    pub(crate) fn hold(&mut self, cx: &mut Ctx, from: NodeId, message: Envelope) {
+        let link = self.links.entry(from).or_default();
+        if let Payload::Base(Body::Roster(roster)) = &message.payload {
+            link.alias = roster.known(cx.config.node).map(|(_, store)| store);
+        }
+        if link.state != State::Rejected {
+            if self.held.len() >= HELD_MAX {
+                self.held.pop_front();
+            }
+            self.held.push_back((cx.now, from, message));
+        }
+        self.greet(cx, from);
+    }
+
+    /// Ends the start if all peers have answered or the wait is over. Returns whether the actor ID must change, because
+    /// a silent peer may hold dots that this storage has forgotten.
+    pub(crate) fn end_start(&mut self, cx: &Ctx) -> bool {
+        let Some((_, end)) = self.starting else { return false };
+        let states: Vec<State> = cx.peers().into_iter().map(|peer| self.state(peer)).collect();
+        if cx.now < end && states.contains(&State::Unknown) {
+            return false;
+        }
+        self.starting = None;
+        self.marks.has_run_before && !states.iter().all(|state| matches!(state, State::Verified(_)))
+    }
+
+    /// The number of [`next_held`](Self::next_held) calls that examine each held message once.
+    pub(crate) fn releasable(&self) -> usize {
+        if self.is_starting() { 0 } else { self.held.len() }
+    }
+
+    /// Returns the oldest held message if its sender is verified. Otherwise requeues it, or drops it if it is too old.
+    pub(crate) fn next_held(&mut self, cx: &Ctx) -> Option<(NodeId, Envelope)> {
+        let patience = 2 * cx.config.handshake_wait();
+        let (arrived, from, message) =
+            self.held.pop_front().filter(|(at, ..)| cx.now.since(*at) <= patience)?;
+        if self.is_verified(cx, from, &message) {
+            return Some((from, message));
+        }
+        self.held.push_back((arrived, from, message));
+        None
+    }
+
+    /// Greets the silent peers during the start. Returns whether that was due.
+    pub(crate) fn wake_start(&mut self, cx: &mut Ctx) -> bool {
+        let Some((_, end)) = self.starting.filter(|(greet, end)| *greet.min(end) <= cx.now) else {
+            return false;
+        };
+        self.starting = Some((cx.now + cx.config.handshake_wait() / 5, end));
+        for peer in cx.peers() {
+            if self.state(peer) == State::Unknown {
+                self.greet(cx, peer);
+            }
+        }
+        true
+    }
+
+    /// Repeats the handshakes, because the view or the encoding of values has changed.
+    pub(crate) fn greet_all(&mut self, cx: &mut Ctx) {
+        for peer in cx.peers() {
+            if !self.is_starting() && self.state(peer) != State::Legacy {
+                self.links.entry(peer).or_default().greet_at = cx.now;
+                self.greet(cx, peer);
+            }
+        }
+    }
+
+    /// Starts a handshake, unless one was started recently.
+    pub(crate) fn greet(&mut self, cx: &mut Ctx, peer: NodeId) {
+        let link = self.links.entry(peer).or_default();
+        if link.greet_at <= cx.now {
+            link.greet_at = cx.now + cx.config.handshake_wait() / 5;
+            let store = link.alias.unwrap_or(cx.store);
+            let hello = Hello { asks: true, ..self.hello(cx, peer) };
+            let envelope = Envelope { store, epoch: cx.epoch, payload: Payload::Hello(Box::new(hello)) };
+            cx.outbox.release(peer, envelope, Urgency::Normal);
+            cx.expect_answer(peer);
+        }
+    }
+
+    fn hello(&self, cx: &Ctx, peer: NodeId) -> Hello {
+        let mut view = BytesMut::new();
+        put_view(&cx.view, &mut view);
+        let is_new = !cx.has_cluster() && !cx.standing.is_founding && cx.layout.used().is_empty();
+        Hello {
+            asks: false,
+            boot: cx.boot,
+            answers: None,
+            store: cx.store,
+            mark: self.marks.of(peer),
+            registered: cx.roster.known(peer),
+            has_forsaken: self.marks.forsaken.contains(&peer),
+            is_refilling: !cx.standing.is_full && cx.standing.leftovers != Leftovers::Everything,
+            wall: cx.clock.time(cx.now),
+            view: xxh3_64(&view),
+            // Too short to reveal the secret.
+            secret: cx.config.anti_entropy.map(|entropy| xxh3_64(&entropy.secret) as u16),
+            grace: cx.config.tombstones_after.as_secs(),
+            stores: self.origin.stores(cx, peer, &self.marks.cluster),
+            keyspaces: cx.layout.joint().to_vec(),
+            support: self.support(cx),
+            features: self.feature_support(),
+            version: Version::V4(Provenance {
+                has_plan: cx.plan.is_some(),
+                is_configured: is_new && cx.plan.is_none(),
+            }),
+            addresses: self.addresses.for_peer(cx, peer),
+        }
+    }
+
+    /// Compares settings with a peer and answers it. Returns whether the two nodes are compatible.
+    pub(crate) fn hello_received(&mut self, cx: &mut Ctx, from: NodeId, epoch: u64, theirs: &Hello) -> bool {
+        let ours = self.hello(cx, from);
+        // A node that has a view from its configuration is about to get the plan.
+        let lacks_plan = ours.view == theirs.view && ours.has_plan() != theirs.has_plan();
+        let is_same_epoch = epoch == cx.view.epoch && !lacks_plan;
+        let conflict = ours.conflict(theirs, is_same_epoch);
+        let mismatch = conflict.or_else(|| ours.difference(theirs));
+        let link = self.links.entry(from).or_default();
+        let verified = State::Verified(theirs.store);
+        link.state = match conflict {
+            Some(_) => State::Rejected,
+            None if theirs.answers == Some(cx.boot) || link.state == verified => verified,
+            None => State::Unknown,
+        };
+        link.agreed = if is_same_epoch && conflict.is_none() { epoch } else { 0 };
+        match theirs.wall {
+            Some(wall) => cx.peer_clocks.insert(from, (cx.now, wall)),
+            None => cx.peer_clocks.remove(&from),
+        };
+        link.epoch = epoch;
+        link.version = theirs.version;
+        link.has_forsaken = theirs.has_forsaken;
+        link.is_related = !theirs.stores.is_empty() && (!ours.stores.is_empty() || ours.is_configured());
+        if conflict == Some("cluster") && theirs.registered.is_some_and(|(_, store)| store != cx.store) {
+            self.claim = Some((from, cx.now));
+        }
+        link.alias = None;
+        link.sent = 0;
+        link.acknowledged = 0;
+        let asks = link.state == State::Unknown;
+        let is_news = std::mem::replace(&mut link.mismatch, mismatch) != mismatch;
+        if let Some(field) = mismatch.filter(|_| is_news) {
+            cx.event(Event::Mismatch { peer: from, field, is_rejected: conflict.is_some() });
+        }
+        if conflict.is_none() {
+            self.support_reported(cx, from, epoch, theirs.support);
+            self.features_reported(cx, from, epoch, theirs.features);
+            self.addresses.learn(cx, from, &theirs.addresses);
+        }
+        if theirs.asks {
+            let answer = Hello {
+                asks,
+                answers: Some(theirs.boot),
+                support: self.support(cx),
+                features: self.feature_support(),
+                ..ours
+            };
+            cx.send_now(from, Payload::Hello(Box::new(answer)), Urgency::Normal);
+        }
+        // New storage adopts the first cluster that it meets. A delayed hello may come from a process that has long gone.
+        // Other new storage with a view from its configuration is no witness: it may have been misconfigured.
+        let may_adopt = !theirs.is_configured()
+            && conflict.is_none()
+            && theirs.answers == Some(cx.boot)
+            && !cx.has_cluster();
+        // A list that has this store stays related to the cluster, and a stale peer's may not.
+        let is_listed = self.marks.cluster.contains(&origin::hash(cx.config.node, cx.store));
+        if may_adopt && !is_listed && !theirs.stores.is_empty() && self.marks.cluster != theirs.stores {
+            self.marks.cluster.clone_from(&theirs.stores);
+            self.write_marks(cx);
+        }
+        conflict.is_none()
+    }
+}
+
+/// The maximum number of messages that wait for a handshake. Older ones are dropped, and their senders repeat them.
+const HELD_MAX: usize = 1024;
+const CLAIM_LIFE: std::time::Duration = std::time::Duration::from_secs(5);

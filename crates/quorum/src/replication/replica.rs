@@ -1,0 +1,414 @@
+//! The replica role: stores this node's records.
+
+mod apply;
+mod arrivals;
+mod counters;
+mod held;
+mod ticket;
+
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, VecDeque};
+use std::hash::{Hash, Hasher};
+
+use bytes::Bytes;
+use quorate_core::{Fingerprint, NodeId};
+use quorate_storage::internal::keys::{KeyHasher, KeyMap};
+use quorate_storage::{Key, Write};
+
+use self::arrivals::Arrivals;
+pub(crate) use self::counters::Counters;
+use self::held::{Change, Held};
+pub(crate) use self::ticket::Ticket;
+use crate::replication::context::metadata::Leftovers;
+use crate::replication::context::{Asker, Ctx, Deferred};
+use crate::types::error::Refusal;
+use crate::types::io::{Event, Output};
+use crate::types::keyspace::Manner;
+use crate::types::message::{Answer, Ask, CallId, Epoch, Request};
+use crate::types::record::{Record, Stored, Traits, copy_digest};
+
+/// A record is read once and stays in memory until its changes are durable. Jobs on one key run in order, and a reply
+/// waits until the state that it reports is durable.
+#[derive(Clone, Debug)]
+pub(crate) struct Replica {
+    slots: KeyMap<Slot>,
+    /// Written keys, by batch.
+    unpersisted: VecDeque<(u64, Key)>,
+    /// Requests that wait for a record, or whose answer waits for a write.
+    waiting: usize,
+    minted: Minted,
+    arrivals: Arrivals,
+    counters: Counters,
+}
+
+/// Follows what happens to the records. The replica calls it synchronously and lends it the keys.
+pub(crate) trait Observer {
+    fn changed(&mut self, cx: &Ctx, key: &Key, before: Traits, after: Traits);
+    /// A loaded record is corrupt or has a wrong timestamp.
+    fn damaged(&mut self, cx: &mut Ctx, key: &Key);
+    /// The record is no longer damaged.
+    fn repaired(&mut self, key: &Key);
+    /// Another node proposes on this consensus key.
+    fn contended(&mut self, key: &Key);
+    /// The record for a [`Job::Push`], and the batch that makes it durable.
+    fn push(&mut self, cx: &mut Ctx, to: NodeId, key: &Key, record: Option<(&Record, &Bytes)>, batch: u64);
+}
+
+/// Recent requests for dots, and the refusals among them.
+#[derive(Clone, Debug, Default)]
+struct Minted {
+    known: BTreeMap<CallId, Option<Refusal>>,
+    order: VecDeque<CallId>,
+    /// The number of requests that were ever noted.
+    count: u64,
+}
+
+impl Minted {
+    /// The outcome of a repeated request; `None` if it is new.
+    fn note(&mut self, call: CallId) -> Option<Option<Refusal>> {
+        if let Some(outcome) = self.known.get(&call) {
+            return Some(*outcome);
+        }
+        self.known.insert(call, None);
+        self.order.push_back(call);
+        self.count += 1;
+        if self.order.len() > MINTED_MAX {
+            if let Some(oldest) = self.order.pop_front() {
+                self.known.remove(&oldest);
+            }
+        }
+        None
+    }
+
+    /// Whether [`note`](Self::note) can tell if a request with this ticket is new.
+    fn can_judge(&self, cx: &Ctx, call: &CallId, ticket: Ticket) -> bool {
+        let is_recent =
+            self.count.checked_sub(ticket.position).is_some_and(|since| since < MINTED_MAX as u64);
+        self.known.contains_key(call) || (ticket.boot == cx.boot && is_recent)
+    }
+
+    fn refusal(&self, call: &CallId) -> Option<Refusal> {
+        self.known.get(call).copied().flatten()
+    }
+
+    fn refuse(&mut self, call: CallId, refusal: Refusal) {
+        if let Some(outcome) = self.known.get_mut(&call) {
+            *outcome = Some(refusal);
+        }
+    }
+}
+
+#[derive(Clone, Debug)]
+enum Slot {
+    /// The record is being read: the epoch at the start, the first job, and the later ones.
+    Loading(Epoch, Job, Vec<Job>),
+    Held(Held),
+}
+
+/// Work on one record.
+#[derive(Clone, Debug)]
+pub(crate) enum Job {
+    /// Answer a coordinator.
+    Request { from: NodeId, call: CallId, ask: Ask },
+    /// Merge a record from state transfer. If it `replaces`, a damaged one gives way to it, or is deleted if it is empty.
+    Transferred { transfer: u64, record: Bytes, replaces: bool },
+    /// Find out whether the record has this digest.
+    Compare { asker: Asker, digest: u128 },
+    /// Replace a damaged record with that of the other replicas.
+    Rebuild { record: Option<Bytes> },
+    /// Read the record for a stale replica.
+    Push { to: NodeId },
+    /// Delete a leftover.
+    Remove,
+}
+
+impl Replica {
+    pub(crate) fn new(cx: &Ctx, counters: Counters) -> Self {
+        let slots = KeyMap::with_hasher(KeyHasher::new(cx.store));
+        let arrivals = Arrivals::new(cx.store, cx.now);
+        Self {
+            slots,
+            unpersisted: VecDeque::new(),
+            waiting: 0,
+            minted: Minted::default(),
+            arrivals,
+            counters,
+        }
+    }
+
+    /// The number of requests that wait for a read or a sync.
+    pub(crate) fn waiting(&self) -> usize {
+        self.waiting
+    }
+
+    /// Continues under a new actor ID, so that dots which this store has lost are not assigned again.
+    pub(crate) fn change_actor(&mut self, cx: &mut Ctx) {
+        self.counters.change_actor(cx);
+    }
+
+    /// Advances the counter that peers use to detect a rollback.
+    pub(crate) fn new_mark(&mut self, cx: &mut Ctx) {
+        self.counters.new_mark(cx);
+    }
+
+    pub(crate) fn write_counters(&mut self, cx: &mut Ctx) {
+        self.counters.write_floor(cx);
+        self.counters.new_mark(cx);
+    }
+
+    pub(crate) fn requested(
+        &mut self,
+        cx: &mut Ctx,
+        observer: &mut impl Observer,
+        request: Request,
+        ask: Ask,
+    ) {
+        let Request { from, call, .. } = request;
+        let has_data_type = cx.data_type_of(request.key.keyspace).is_some();
+        if let (Ask::Mint { value, .. }, true) = (&ask, has_data_type) {
+            let Some((ticket, _)) = Ticket::split(value.as_ref()) else {
+                return cx.reply(from, call, Answer::Refused(Refusal::Keyspace));
+            };
+            if !self.minted.can_judge(cx, &call, ticket) {
+                return cx.reply(from, call, Answer::Refused(Refusal::Changed));
+            }
+        }
+        let is_mint = matches!(ask, Ask::Mint { .. });
+        // A repeated request for a dot gets the same answer, because a second dot would be a second write.
+        let known = if is_mint { self.minted.note(call) } else { None };
+        if let Some(refusal) = known.flatten().or_else(|| self.admit(cx, &request, &ask).err()) {
+            match known {
+                // The first request succeeded, whatever has changed since.
+                Some(None) => return,
+                None if is_mint => self.minted.refuse(call, refusal),
+                _ => {}
+            }
+            return cx.reply(from, call, Answer::Refused(refusal));
+        }
+        if has_data_type && ask == Ask::Tag {
+            self.waiting += 1;
+            let ticket = Ticket { boot: cx.boot, position: self.minted.count };
+            return self.answer(cx, 0, from, call, ticket.to_answer());
+        }
+        // The record shows the first request's value, or what has replaced it.
+        let ask = if known.is_some() { Ask::Read } else { ask };
+        self.waiting += 1;
+        self.submit(cx, observer, request.key, Job::Request { from, call, ask });
+    }
+
+    fn admit(&self, cx: &mut Ctx, request: &Request, ask: &Ask) -> Result<(), Refusal> {
+        cx.check_epoch(request.from, request.epoch)?;
+        let manner = cx.manner_of(request.key.keyspace).ok_or(Refusal::Keyspace)?;
+        if manner != request.manner {
+            return Err(Refusal::Manner(manner));
+        }
+        if self.waiting >= cx.config.requests_max {
+            return Err(Refusal::Overloaded);
+        }
+        // A current replica that is catching up may have lost a promise, or a copy that a quorum relies on. It can
+        // still store writes. A joining replica may answer, because a quorum of the current ones is asked too.
+        let is_behind = may_store(cx, &request.key)? && !cx.standing.is_full;
+        if is_behind && !matches!(ask, Ask::Write { .. }) {
+            return Err(Refusal::Filling);
+        }
+        Ok(())
+    }
+
+    /// Runs a job as soon as the key's record is in memory.
+    pub(crate) fn submit(&mut self, cx: &mut Ctx, observer: &mut impl Observer, key: Key, job: Job) {
+        match self.slots.entry(key) {
+            Entry::Occupied(mut slot) => match slot.get_mut() {
+                Slot::Loading(.., later) => later.push(job),
+                Slot::Held(held) => {
+                    let mut held = std::mem::take(held);
+                    let key = slot.key().clone();
+                    self.run(cx, observer, &key, &mut held, job);
+                    self.slots.insert(key, Slot::Held(held));
+                }
+            },
+            Entry::Vacant(slot) => {
+                cx.outbox.push(Output::Load { key: slot.key().clone() });
+                slot.insert(Slot::Loading(cx.epoch, job, Vec::new()));
+            }
+        }
+    }
+
+    /// Deletes a leftover without reading it. If the record was in memory, returns what it was.
+    pub(crate) fn erase(&mut self, cx: &mut Ctx, key: &Key) -> Option<Traits> {
+        match self.slots.get_mut(key) {
+            Some(Slot::Loading(.., later)) => later.push(Job::Remove),
+            Some(Slot::Held(held)) if held.bytes.is_some() => {
+                let before = held.traits();
+                let removed = self.store(cx, key, Change::removed());
+                self.slots.insert(key.clone(), Slot::Held(removed));
+                return Some(before);
+            }
+            Some(Slot::Held(_)) => {}
+            None => _ = cx.outbox.write(Write::Record { key: key.clone(), record: None }),
+        }
+        None
+    }
+
+    pub(crate) fn loaded(
+        &mut self,
+        cx: &mut Ctx,
+        observer: &mut impl Observer,
+        key: Key,
+        bytes: Option<Bytes>,
+    ) {
+        let (epoch, first, later) = match self.slots.remove(&key) {
+            Some(Slot::Loading(epoch, first, later)) => (epoch, first, later),
+            Some(held) => return drop(self.slots.insert(key, held)),
+            None => return,
+        };
+        let mut held = Held::load(bytes.map(|bytes| Stored::decode((&key).into(), bytes)));
+        held.is_damaged |= held.bytes.as_ref().is_some_and(|bytes| cx.is_void(bytes));
+        if held.is_damaged {
+            observer.damaged(cx, &key);
+        }
+        // The key may have moved during the read. A write now could land behind the scan that deletes leftovers.
+        let moved = if epoch == cx.epoch { None } else { may_store(cx, &key).err() };
+        for (place, job) in std::iter::once(first).chain(later).enumerate() {
+            let refusal = match &job {
+                // It may repeat a request for a dot that was just refused. The record would pass for a success.
+                Job::Request { call, ask: Ask::Read, .. } if place > 0 => self.minted.refusal(call),
+                Job::Request { ask: Ask::Read, .. }
+                | Job::Push { .. }
+                | Job::Compare { .. }
+                | Job::Remove => None,
+                Job::Request { .. } | Job::Transferred { .. } | Job::Rebuild { .. } => moved,
+            };
+            match refusal {
+                Some(refusal) => {
+                    self.finish(cx, observer, &key, held.sequence, job, Answer::Refused(refusal))
+                }
+                None => self.run(cx, observer, &key, &mut held, job),
+            }
+        }
+        // An unchanged record need not stay in memory.
+        if held.sequence != 0 {
+            self.slots.insert(key, Slot::Held(held));
+        }
+    }
+
+    fn run(&mut self, cx: &mut Ctx, observer: &mut impl Observer, key: &Key, held: &mut Held, job: Job) {
+        if let Job::Push { to } = job {
+            let _ = held.read();
+            return observer.push(cx, to, key, held.record.as_ref().zip(held.bytes.as_ref()), held.sequence);
+        }
+        if let Job::Compare { asker, digest } = job {
+            let intact = held.bytes.as_ref().zip(held.manner).filter(|_| !held.is_damaged);
+            let is_same = intact.is_some_and(|(bytes, manner)| copy_digest(bytes, manner) == digest);
+            let lacking = (!is_same).then(|| key.clone());
+            return cx.outbox.defer(held.sequence, Deferred::Compared { asker, lacking });
+        }
+        let answer = match self.apply(cx, observer, key, held, &job) {
+            Ok((answer, Some(change))) => {
+                if held.is_damaged {
+                    observer.repaired(key);
+                }
+                let before = held.traits();
+                *held = self.store(cx, key, change);
+                observer.changed(cx, key, before, held.traits());
+                answer
+            }
+            Ok((answer, None)) => answer,
+            Err(refusal) => {
+                if let Job::Transferred { .. } = job {
+                    cx.event(Event::Damaged { key: key.clone() });
+                }
+                Answer::Refused(refusal)
+            }
+        };
+        self.finish(cx, observer, key, held.sequence, job, answer);
+    }
+
+    /// Adds a change to the open batch.
+    fn store(&mut self, cx: &mut Ctx, key: &Key, change: Change) -> Held {
+        let mut held = Held::changed(change, cx.write_time());
+        if held.manner == Some(Manner::LastWriter) {
+            self.arrivals.note(key, cx.now);
+        }
+        let record = held.bytes.as_ref().map(|record| Stored::encode(record, held.written, key.into()));
+        held.sequence = cx.outbox.write(Write::Record { key: key.clone(), record });
+        self.counters.count_batch(cx, held.sequence);
+        cx.use_keyspace(key.keyspace);
+        self.unpersisted.push_back((held.sequence, key.clone()));
+        held
+    }
+
+    /// Reports a job's result once `batch` is durable.
+    fn finish(
+        &mut self,
+        cx: &mut Ctx,
+        observer: &mut impl Observer,
+        key: &Key,
+        batch: u64,
+        job: Job,
+        answer: Answer,
+    ) {
+        match job {
+            Job::Request { from, call, ask } => {
+                if let (Ask::Mint { .. }, Answer::Refused(refusal)) = (ask, &answer) {
+                    self.minted.refuse(call, *refusal);
+                }
+                self.answer(cx, batch, from, call, answer);
+            }
+            Job::Transferred { transfer, record, replaces } => {
+                let refused =
+                    (matches!(answer, Answer::Refused(_)) && !replaces).then(|| (key.clone(), record));
+                cx.outbox.defer(batch, Deferred::Transferred { transfer, refused });
+            }
+            Job::Rebuild { .. } => observer.repaired(key),
+            Job::Push { .. } | Job::Compare { .. } | Job::Remove => {}
+        }
+    }
+
+    /// Replies once `batch` is durable, and also the epoch that the reply will carry.
+    pub(crate) fn answer(&mut self, cx: &mut Ctx, batch: u64, to: NodeId, call: CallId, answer: Answer) {
+        if let Some(batch) = [batch, cx.outbox.fence].into_iter().find(|batch| !cx.outbox.is_durable(*batch))
+        {
+            return cx.outbox.defer(batch, Deferred::Answer { to, call, answer });
+        }
+        self.waiting = self.waiting.saturating_sub(1);
+        cx.reply(to, call, answer);
+    }
+
+    /// Drops the records whose changes are durable from memory.
+    pub(crate) fn evict_durable(&mut self, cx: &Ctx) {
+        let count = self.unpersisted.partition_point(|(batch, _)| cx.outbox.is_durable(*batch));
+        for (_, key) in self.unpersisted.drain(..count) {
+            let Entry::Occupied(slot) = self.slots.entry(key) else { continue };
+            if matches!(slot.get(), Slot::Held(held) if cx.outbox.is_durable(held.sequence)) {
+                slot.remove();
+            }
+        }
+    }
+}
+
+impl Hash for Replica {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        let slots = self.slots.iter().map(|(key, slot)| {
+            let mut hasher = Fingerprint::default();
+            match slot {
+                Slot::Loading(.., later) => (key, later.len()).hash(&mut hasher),
+                Slot::Held(held) => (key, &held.bytes).hash(&mut hasher),
+            }
+            hasher.finish()
+        });
+        // The sum does not depend on the order of the map.
+        (slots.fold(0, u64::wrapping_add), self.waiting).hash(state);
+    }
+}
+
+/// Refuses a key that may not be stored here now. Returns whether this node is a current replica, not a joining one.
+fn may_store(cx: &Ctx, key: &Key) -> Result<bool, Refusal> {
+    match (cx.owns(key), cx.standing.leftovers) {
+        ((false, _), _) => Err(Refusal::NotOwner),
+        (_, Leftovers::Everything) | ((_, false), Leftovers::Unowned) => Err(Refusal::Filling),
+        ((_, is_current), _) => Ok(is_current),
+    }
+}
+
+/// How many requests for dots are remembered, so that a duplicated message gets no second dot.
+const MINTED_MAX: usize = 16_384;

@@ -1,0 +1,384 @@
+//! Computes the reply and the new record for each kind of job.
+
+use bytes::Bytes;
+use quorate_causality::{DottedSet, Error as ClockError, VersionVector};
+use quorate_core::{NodeId, StoreId};
+use quorate_storage::Key;
+use quorate_storage::internal::wire::Reader;
+
+use super::held::{Change, Held};
+use super::{Job, Observer, Replica, Ticket};
+use crate::replication::context::Ctx;
+use crate::types::config::unions;
+use crate::types::crdt::Update;
+use crate::types::error::Refusal;
+use crate::types::io::Event;
+use crate::types::keyspace::{Manner, merge_all};
+use crate::types::message::{Answer, Ask, CallId};
+use crate::types::record::{
+    Acceptor, Latest, Proposal, Record, Sibling, Tagged, Takeover, digest, living, read_proposal, write_id,
+    writes,
+};
+use crate::types::version::Ordinal;
+
+/// Where a record comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Source {
+    /// A write, which may be refused.
+    Coordinator,
+    /// A record that another replica has admitted, and that this one must store too.
+    Replica,
+}
+
+/// The reply, and the new record if it changes.
+type Applied = Result<(Answer, Option<Change>), Refusal>;
+
+impl Replica {
+    /// Computes a job's result. The caller stores the change.
+    pub(super) fn apply(
+        &mut self,
+        cx: &mut Ctx,
+        observer: &mut impl Observer,
+        key: &Key,
+        held: &mut Held,
+        job: &Job,
+    ) -> Applied {
+        let manner = cx.manner_of(key.keyspace).ok_or(Refusal::Keyspace)?;
+        match job {
+            Job::Remove => return Ok((Answer::Done, held.bytes.as_ref().map(|_| Change::removed()))),
+            Job::Rebuild { record } => return self.rebuild(cx, held, manner, record.as_ref()),
+            Job::Transferred { record, replaces: true, .. } if held.is_damaged => {
+                return self.rebuild(cx, held, manner, Some(record).filter(|record| !record.is_empty()));
+            }
+            Job::Request { from, ask: Ask::Write { record }, .. }
+                if held.is_damaged && self.is_later_than_stored(cx, *from, key, record) =>
+            {
+                return self.merge(cx, key, None, record, Source::Coordinator);
+            }
+            _ if held.is_damaged => return Err(Refusal::Damaged),
+            _ => {}
+        }
+        if let Some(other) = held.manner.filter(|other| *other != manner) {
+            return Err(Refusal::Manner(other));
+        }
+        match job {
+            Job::Request { call, .. }
+                if call.attempt >= CallId::PURGE_ATTEMPT
+                    && held.traits().tombstone.is_some()
+                    && !cx.may_purge(held.written) =>
+            {
+                return Err(Refusal::Changed);
+            }
+            Job::Request { ask: Ask::Read, .. } => return Ok((Answer::Record(held.bytes.clone()), None)),
+            Job::Request { ask: Ask::Digest, .. } => {
+                return Ok((Answer::Digest(digest(held.bytes.as_ref())), None));
+            }
+            _ => {}
+        }
+        held.read()?;
+        let record = held.record.as_ref();
+        let bytes = held.bytes.as_ref();
+        let (from, call, ask) = match job {
+            Job::Request { from, call, ask } => (*from, *call, ask),
+            Job::Transferred { record: pulled, .. } => {
+                return self.merge(cx, key, record, pulled, Source::Replica);
+            }
+            Job::Rebuild { .. } | Job::Remove | Job::Push { .. } | Job::Compare { .. } => {
+                return Ok((Answer::Done, None));
+            }
+        };
+        if from != cx.config.node && matches!(ask, Ask::Prepare { .. } | Ask::Accept { .. }) {
+            observer.contended(key);
+        }
+        match ask {
+            Ask::Read | Ask::Digest => Ok((Answer::Record(bytes.cloned()), None)),
+            Ask::Tag => match record {
+                Some(Record::Register(tagged)) => Ok((Answer::Tag(tagged.tag), None)),
+                Some(other) => Err(Refusal::Manner(other.manner())),
+                // The tag must exceed those of purged records, which a reader may still be writing back.
+                None => Ok((Answer::Tag(Ordinal { counter: self.counters.floor, ..Ordinal::ZERO }), None)),
+            },
+            // Acceptor state changes only through Paxos.
+            Ask::Write { .. } if manner == Manner::Consensus => Err(Refusal::Manner(manner)),
+            Ask::Write { record: written } => self.merge(cx, key, record, written, Source::Coordinator),
+            Ask::Mint { value, .. } if cx.data_type_of(key.keyspace).is_some() => {
+                update(cx, key, record, bytes.map_or(0, Bytes::len), value.as_ref())
+            }
+            Ask::Mint { context, writes, value, dependencies, is_doubled } => {
+                // This node's own requests go to no second replica, so a first attempt needs no ID.
+                let write =
+                    if from == cx.config.node && !is_doubled { 0 } else { write_id(call, *is_doubled) };
+                let deleted = cx.deletion_time(value.as_ref());
+                let value = value.clone();
+                let dependencies = dependencies.clone();
+                let new = Sibling { value, dependencies, write, replaced: writes.clone(), deleted };
+                self.mint(cx, key, record, context, new)
+            }
+            Ask::Prepare { ballot } => prepare(cx, self.acceptor(record)?, bytes, *ballot),
+            Ask::Accept { proposal, promise } => accept(cx, self.acceptor(record)?, proposal, *promise),
+            Ask::Hint { .. } => Err(Refusal::NotOwner),
+            Ask::Purge { digest: wanted } => {
+                let is_unchanged =
+                    |record: &&Record| record.tombstone().is_some() && digest(bytes) == *wanted;
+                self.counters.purged(cx, record.filter(is_unchanged).ok_or(Refusal::Changed)?);
+                Ok((Answer::Done, Some(Change::removed())))
+            }
+        }
+    }
+
+    /// Whether a last-writer-wins record outranks any that this replica can have admitted for the key. It goes by the
+    /// sender's clock too, in case this node's was set back.
+    fn is_later_than_stored(&self, cx: &Ctx, from: NodeId, key: &Key, record: &[u8]) -> bool {
+        let held = self.arrivals.held(key, cx.now);
+        let times = Record::stamp(record).zip(cx.clock.time(cx.now).max(cx.peer_wall(from)));
+        times.is_some_and(|(stamp, wall)| stamp.hybrid.time() + held > wall + cx.config.drift_max)
+    }
+
+    /// Replaces a damaged record with that of the other replicas.
+    fn rebuild(&mut self, cx: &mut Ctx, held: &Held, manner: Manner, record: Option<&Bytes>) -> Applied {
+        if !held.is_damaged {
+            return Ok((Answer::Done, None));
+        }
+        if manner == Manner::Causal {
+            // Dots that this node assigned may have been lost with the record.
+            self.counters.change_actor(cx);
+        }
+        let Some(bytes) = record else { return Ok((Answer::Done, Some(Change::removed()))) };
+        let record = Record::decode(bytes).map_err(|_| Refusal::Malformed)?;
+        Ok((Answer::Done, Some(Change::encoded(record, bytes.clone()))))
+    }
+
+    /// The acceptor's state. A missing record may have been purged, so it promises no ballot up to the floor and has no
+    /// history before it.
+    fn acceptor(&self, record: Option<&Record>) -> Result<Acceptor, Refusal> {
+        match record {
+            Some(Record::Consensus(acceptor)) => Ok(acceptor.clone()),
+            Some(other) => Err(Refusal::Manner(other.manner())),
+            None if self.counters.floor == 0 => Ok(Acceptor::default()),
+            None => {
+                let promised = Ordinal { counter: self.counters.floor, store: StoreId::new(u128::MAX) };
+                let accepted = Proposal { lineage: vec![promised], is_cut: true, ..Proposal::default() };
+                Ok(Acceptor { promised, accepted, is_copy: false })
+            }
+        }
+    }
+
+    /// Merges a record from a coordinator or another replica.
+    fn merge(
+        &self,
+        cx: &mut Ctx,
+        key: &Key,
+        record: Option<&Record>,
+        other: &Bytes,
+        source: Source,
+    ) -> Applied {
+        let manner = cx.manner_of(key.keyspace).ok_or(Refusal::Keyspace)?;
+        // The union of what each replica admitted must fit, or the replicas could not converge.
+        let unions =
+            if manner == Manner::Causal { unions(cx.view.replicas.max(cx.next_replicas())) } else { 1 };
+        if source == Source::Coordinator && other.len() > cx.config.record_bytes_max.saturating_mul(unions) {
+            return Err(Refusal::TooLarge);
+        }
+        // This pins a network buffer only until the write is durable. The storage gets a copy.
+        let bytes = other.clone();
+        let other = Record::decode(&bytes).map_err(|_| Refusal::Malformed)?;
+        if other.manner() != manner {
+            return Err(Refusal::Manner(manner));
+        }
+        if matches!(other, Record::Crdt(_)) != cx.data_type_of(key.keyspace).is_some() {
+            return Err(Refusal::Keyspace);
+        }
+        match &other {
+            Record::LastWriter(latest) => {
+                // This node's later timestamps must exceed it.
+                let observed = cx.clock.observe(cx.now, latest.stamp.hybrid);
+                if source == Source::Coordinator {
+                    observed.map_err(|_| Refusal::Drift)?;
+                }
+            }
+            Record::Register(tagged) if !cx.ordinals.observe(tagged.tag) => return Err(Refusal::Malformed),
+            _ => {}
+        }
+        if let Manner::LastWriter | Manner::Register = manner {
+            let empty = Record::empty(manner);
+            let record = record.unwrap_or(&empty);
+            if !record.gives_way_to(&other) {
+                if let (Record::LastWriter(latest), Source::Coordinator) = (record, source) {
+                    // The stored timestamp is from a wrong clock, and would hide the write.
+                    cx.clock.admit(cx.now, latest.stamp.hybrid).map_err(|_| Refusal::Drift)?;
+                    if *record != other {
+                        let held = self.arrivals.held(key, cx.now);
+                        return Ok((Answer::Later { stamp: latest.stamp.hybrid, held }, None));
+                    }
+                }
+                return Ok((Answer::Done, None));
+            }
+            if let Record::LastWriter(Latest { value: Some(value), .. })
+            | Record::Register(Tagged { value: Some(value), .. }) = &other
+            {
+                if source == Source::Coordinator && value.len() > cx.config.value_bytes_max {
+                    return Err(Refusal::TooLarge);
+                }
+            }
+            return Ok((Answer::Done, Some(Change::encoded(other, bytes))));
+        }
+        let mut merged = record.cloned().unwrap_or_else(|| Record::empty(manner));
+        // The other replica may leave with the only copy of a chosen value, so a higher promise must not keep it out.
+        let is_late = source == Source::Coordinator;
+        if !merged.merge(&other, if is_late { Takeover::Late } else { Takeover::Whole })? {
+            return Ok((Answer::Done, None));
+        }
+        let change = if merged == other { Change::encoded(other, bytes) } else { Change::to(merged) };
+        Ok((Answer::Done, Some(change)))
+    }
+
+    /// Stores a causal value under a new dot of this node's actor.
+    fn mint(
+        &mut self,
+        cx: &mut Ctx,
+        key: &Key,
+        record: Option<&Record>,
+        context: &VersionVector,
+        mut sibling: Sibling,
+    ) -> Applied {
+        let manner = cx.manner_of(key.keyspace).ok_or(Refusal::Keyspace)?;
+        if manner != Manner::Causal {
+            return Err(Refusal::Manner(manner));
+        }
+        let mut set = match record {
+            Some(Record::Causal(set)) => set.clone(),
+            Some(other) => return Err(Refusal::Manner(other.manner())),
+            None => DottedSet::new(),
+        };
+        // An old dependency may have been purged. The sibling still names it, and its readers look for it.
+        let is_old = cx.purge_cutoff().is_some_and(|before| sibling.dependencies.is_before(key, before));
+        if let Some(seen) = sibling.dependencies.seen(key).filter(|_| !is_old) {
+            if !record.unwrap_or(&Record::empty(manner)).has(&seen) {
+                return Err(Refusal::Behind);
+            }
+        }
+        let actor = cx.actor;
+        let purged = self.counters.purged_dots;
+        if set.context().get(actor) < purged && set.iter().all(|(dot, _)| dot.actor() != actor) {
+            // The key may have had a purged record. Continue after its dots.
+            let removed = VersionVector::from_counts([(actor, purged)]).map_err(|_| Refusal::TooLarge)?;
+            set.remove(&removed).map_err(|_| Refusal::TooLarge)?;
+        }
+        let merge = cx.config.keyspaces.get(&key.keyspace).and_then(|keyspace| keyspace.merge);
+        let mut context = context.clone();
+        if let (Some(merge), Some(value)) = (merge, &sibling.value) {
+            // Merging the unseen siblings into the write loses nothing, and leaves at most one sibling per concurrently
+            // writing replica.
+            let living = living(&set);
+            let unseen = set.iter().filter(|(dot, _)| !context.contains(*dot)).map(|(_, other)| other);
+            let unseen = unseen.filter(|other| living.iter().any(|alive| std::ptr::eq(*alive, *other)));
+            let unseen: Vec<&Sibling> = unseen.collect();
+            match merge_all(merge, value, unseen.iter().filter_map(|other| other.value.as_ref())) {
+                Some(joined) => {
+                    sibling.value = Some(joined);
+                    unseen.iter().for_each(|other| sibling.dependencies.merge(&other.dependencies));
+                    context.merge(set.context()).map_err(|_| Refusal::TooLarge)?;
+                }
+                None => cx.event(Event::Unmerged { key: key.clone() }),
+            }
+        }
+        // The context covers versions from other replicas, and the local ones that the write replaces.
+        let read = Sibling { replaced: std::mem::take(&mut sibling.replaced), ..Sibling::default() };
+        let replaced = set.iter().filter(|(dot, _)| context.contains(*dot)).map(|(_, other)| other);
+        sibling.replaced = writes(&replaced.chain([&read]).collect::<Vec<_>>());
+        set.put(&context, actor, sibling).map_err(|error| match error {
+            ClockError::ActorReused { .. } => Refusal::Context,
+            _ => Refusal::TooLarge,
+        })?;
+        if set.len() > cx.config.siblings_max {
+            return Err(Refusal::TooLarge);
+        }
+        let record = Record::Causal(set);
+        let bytes = record.encode();
+        if bytes.len() > cx.config.record_bytes_max {
+            return Err(Refusal::TooLarge);
+        }
+        Ok((Answer::Record(Some(bytes.clone())), Some(Change::encoded(record, bytes))))
+    }
+}
+
+/// Applies an update to a set, map or counter, whose record has `stored_len` bytes.
+fn update(
+    cx: &mut Ctx,
+    key: &Key,
+    record: Option<&Record>,
+    stored_len: usize,
+    value: Option<&Bytes>,
+) -> Applied {
+    let (_, update) = Ticket::split(value).ok_or(Refusal::Malformed)?;
+    let update = Update::decode(update).map_err(|_| Refusal::Malformed)?;
+    if cx.data_type_of(key.keyspace) != Some(update.data_type) {
+        return Err(Refusal::Keyspace);
+    }
+    // A joining replica may lack the record, and would write in a generation that the others have compacted.
+    let (_, is_current) = cx.owns(key);
+    if !is_current {
+        return Err(Refusal::NotOwner);
+    }
+    let mut state = match record {
+        Some(Record::Crdt(state)) => state.clone(),
+        Some(_) => return Err(Refusal::Keyspace),
+        None => Box::default(),
+    };
+    let random = cx.rng.next_u64() as u32;
+    state.apply(&update, cx.actor, random, cx.seconds().unwrap_or(0))?;
+    let record = Record::Crdt(state);
+    let bytes = record.encode();
+    // Merges can exceed the limit, and a removal must then still work.
+    if bytes.len() > cx.config.record_bytes_max.max(stored_len) {
+        return Err(Refusal::TooLarge);
+    }
+    Ok((Answer::Record(Some(bytes.clone())), Some(Change::encoded(record, bytes))))
+}
+
+/// Promises a ballot, unless a higher one was promised.
+fn prepare(cx: &mut Ctx, mut acceptor: Acceptor, bytes: Option<&Bytes>, ballot: Ordinal) -> Applied {
+    if !cx.ordinals.observe(ballot) {
+        return Err(Refusal::Malformed);
+    }
+    if ballot < acceptor.promised {
+        return Ok((Answer::Outbid(acceptor.promised), None));
+    }
+    if ballot == acceptor.promised {
+        // A repeated request, whose reply was lost.
+        return Ok((Answer::Promised(bytes.cloned()), None));
+    }
+    acceptor.promised = ballot;
+    let record = Record::Consensus(acceptor);
+    let bytes = record.encode();
+    Ok((Answer::Promised(Some(bytes.clone())), Some(Change::encoded(record, bytes))))
+}
+
+/// Accepts a value, unless a higher ballot was promised.
+fn accept(cx: &mut Ctx, mut acceptor: Acceptor, proposal: &Bytes, promise: Option<Ordinal>) -> Applied {
+    if proposal.len() > cx.config.record_bytes_max {
+        return Err(Refusal::TooLarge);
+    }
+    let mut reader = Reader::new(proposal.clone());
+    let proposal = read_proposal(&mut reader).map_err(|_| Refusal::Malformed)?;
+    let is_sound = cx.ordinals.observe(proposal.ballot)
+        && promise.is_none_or(|promise| promise > proposal.ballot && cx.ordinals.observe(promise));
+    if !is_sound {
+        return Err(Refusal::Malformed);
+    }
+    if proposal.ballot == acceptor.accepted.ballot && !acceptor.is_copy {
+        // A repeat, or anti-entropy delivered it first, without the promise that the proposer relies on.
+        let Some(promise) = promise.filter(|promise| *promise > acceptor.promised) else {
+            return Ok((Answer::Done, None));
+        };
+        acceptor.promised = promise;
+        return Ok((Answer::Done, Some(Change::to(Record::Consensus(acceptor)))));
+    }
+    if proposal.ballot < acceptor.promised {
+        return Ok((Answer::Outbid(acceptor.promised), None));
+    }
+    acceptor.promised = promise.unwrap_or(proposal.ballot).max(proposal.ballot);
+    acceptor.accepted = proposal;
+    acceptor.is_copy = false;
+    Ok((Answer::Done, Some(Change::to(Record::Consensus(acceptor)))))
+}

@@ -1,0 +1,92 @@
+//! The replica's durable counters.
+
+use bytes::BufMut;
+use quorate_core::StoreId;
+use xxhash_rust::xxh3::xxh3_128;
+
+use crate::replication::context::{Ctx, Deferred};
+use crate::types::io::{STATE_DOTS, STATE_FLOOR};
+use crate::types::record::Record;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Counters {
+    /// The highest ballot or tag counter of a purged register. A register without a record continues above it.
+    pub(super) floor: u64,
+    /// Changes whenever this store may have lost dots that live on elsewhere.
+    incarnation: u32,
+    /// The highest counter among this actor's dots in purged records.
+    pub(super) purged_dots: u64,
+    /// The number of starts and of batches that changed records. Peers use it to detect a rollback.
+    batches: u64,
+    /// The sequence of the last batch that was counted.
+    counted: u64,
+}
+
+impl Counters {
+    pub(crate) fn new(floor: u64, (incarnation, purged_dots, batches): (u32, u64, u64)) -> Self {
+        Self { floor, incarnation, purged_dots, batches, counted: 0 }
+    }
+
+    pub(crate) fn batches(&self) -> u64 {
+        self.batches
+    }
+
+    pub(crate) fn actor(&self, store: StoreId) -> StoreId {
+        if self.incarnation == 0 {
+            return store;
+        }
+        StoreId::new(xxh3_128(&[&store.get().to_le_bytes()[..], &self.incarnation.to_le_bytes()].concat()))
+    }
+
+    /// The incarnation is random, because an old copy of the storage does not know which ones were used.
+    pub(super) fn change_actor(&mut self, cx: &mut Ctx) {
+        self.incarnation = (cx.rng.next_u64() as u32).max(1);
+        cx.actor = self.actor(cx.store);
+        self.write_dots(cx);
+    }
+
+    /// Keeps the counters of a purged tombstone from being reused.
+    pub(super) fn purged(&mut self, cx: &mut Ctx, record: &Record) {
+        let (floor, dots) = match record {
+            Record::Consensus(acceptor) => (acceptor.promised.counter, 0),
+            Record::Register(tagged) => (tagged.tag.counter, 0),
+            Record::Causal(set) => (0, set.context().get(cx.actor)),
+            Record::LastWriter(_) | Record::Crdt(_) => (0, 0),
+        };
+        if dots > self.purged_dots {
+            self.purged_dots = dots;
+            self.write_dots(cx);
+        }
+        if floor > self.floor {
+            self.floor = floor;
+            self.write_floor(cx);
+        }
+    }
+
+    /// Counts the open batch, once.
+    pub(super) fn count_batch(&mut self, cx: &mut Ctx, sequence: u64) {
+        if std::mem::replace(&mut self.counted, sequence) != sequence {
+            self.new_mark(cx);
+        }
+    }
+
+    pub(super) fn new_mark(&mut self, cx: &mut Ctx) {
+        self.batches += 1;
+        let sequence = self.write_dots(cx);
+        cx.outbox
+            .defer(sequence, Deferred::Mark { generation: cx.standing.generation, counter: self.batches });
+    }
+
+    pub(super) fn write_floor(&self, cx: &mut Ctx) {
+        cx.outbox.write_state(STATE_FLOOR, &self.floor.to_le_bytes());
+    }
+
+    fn write_dots(&self, cx: &mut Ctx) -> u64 {
+        let mut value = [0; 20];
+        let mut out = &mut value[..];
+        out.put_u32_le(self.incarnation);
+        out.put_u64_le(self.purged_dots);
+        out.put_u64_le(self.batches);
+        cx.outbox.write_state(STATE_DOTS, &value)
+    }
+}

@@ -1,0 +1,111 @@
+//! The stored and sent bytes of a state and of an update. Numbers are little-endian, and lists start with a 4-byte count.
+
+use bytes::{BufMut, Bytes, BytesMut};
+use quorate_causality::{Dot, VersionVector};
+use quorate_core::StoreId;
+use quorate_storage::error::WireError;
+use quorate_storage::internal::wire::Reader;
+
+use super::state::{Compacted, Entry, generation_of};
+use super::{DataType, State, Update};
+use crate::types::wire::{put_bytes, put_list, put_optional, read_bytes};
+
+impl State {
+    pub(crate) fn encode(&self, out: &mut BytesMut) {
+        out.put_u8(VERSION);
+        out.put_u32_le(self.generation);
+        out.put_u32_le(self.compacted.floor);
+        out.put_u64_le(self.compacted.updates);
+        out.put_i128_le(self.compacted.sum);
+        out.put_u32_le(self.updated);
+        put_list(out, self.clock.iter(), |(writer, count), out| {
+            put_dot(&Dot::of(writer, count), out);
+            out.put_i128_le(self.sum_of(writer));
+        });
+        put_list(out, &self.removed, put_dot);
+        put_list(out, &self.entries, |(dot, entry), out| {
+            put_dot(dot, out);
+            put_entry(entry, out);
+        });
+    }
+
+    pub(crate) fn decode(reader: &mut Reader) -> Result<Self, WireError> {
+        read_version(reader)?;
+        let mut state = Self {
+            generation: reader.u32()?,
+            compacted: Compacted {
+                floor: reader.u32()?,
+                updates: reader.u64()?,
+                sum: reader.u128()? as i128,
+            },
+            updated: reader.u32()?,
+            ..Self::default()
+        };
+        let writers: Vec<(Dot, i128)> =
+            reader.list(|reader| Ok((read_dot(reader)?, reader.u128()? as i128)))?;
+        let counts = writers.iter().map(|(dot, _)| (dot.actor(), dot.counter()));
+        state.clock = VersionVector::from_counts(counts).map_err(|_| WireError::Field("clock"))?;
+        state.sums =
+            writers.iter().filter(|(_, sum)| *sum != 0).map(|(dot, sum)| (dot.actor(), *sum)).collect();
+        state.removed = reader.list(read_dot)?;
+        state.entries = reader.list(|reader| Ok((read_dot(reader)?, read_entry(reader)?)))?;
+
+        let generations = state.compacted.floor..=state.generation;
+        let is_valid = !generations.is_empty()
+            && state.clock.iter().all(|(writer, _)| generations.contains(&generation_of(writer)))
+            && state.entries.keys().all(|dot| state.has_seen(*dot));
+        if is_valid { Ok(state) } else { Err(WireError::Field("dots")) }
+    }
+}
+
+impl Update {
+    pub(crate) fn encode(&self) -> Bytes {
+        let mut out = BytesMut::new();
+        out.put_u8(VERSION);
+        out.put_u8(self.data_type.to_u8());
+        put_list(&mut out, &self.removed, put_dot);
+        put_optional(&mut out, self.added.as_ref(), put_entry);
+        out.put_i64_le(self.increment);
+        out.freeze()
+    }
+
+    pub(crate) fn decode(bytes: Bytes) -> Result<Self, WireError> {
+        let mut reader = Reader::new(bytes);
+        read_version(&mut reader)?;
+        let update = Self {
+            data_type: DataType::from_u8(reader.u8()?).ok_or(WireError::Field("data type"))?,
+            removed: reader.list(read_dot)?,
+            added: reader.optional(read_entry)?,
+            increment: reader.u64()? as i64,
+        };
+        reader.finish()?;
+        Ok(update)
+    }
+}
+
+fn read_version(reader: &mut Reader) -> Result<(), WireError> {
+    match reader.u8()? {
+        VERSION => Ok(()),
+        other => Err(WireError::Version(other)),
+    }
+}
+
+fn put_dot(dot: &Dot, out: &mut BytesMut) {
+    out.put_u128_le(dot.actor().get());
+    out.put_u64_le(dot.counter());
+}
+
+fn read_dot(reader: &mut Reader) -> Result<Dot, WireError> {
+    Dot::new(StoreId::new(reader.u128()?), reader.u64()?).ok_or(WireError::Field("dot"))
+}
+
+fn put_entry(entry: &Entry, out: &mut BytesMut) {
+    put_bytes(&entry.name, out);
+    put_bytes(&entry.value, out);
+}
+
+fn read_entry(reader: &mut Reader) -> Result<Entry, WireError> {
+    Ok(Entry { name: read_bytes(reader)?, value: read_bytes(reader)? })
+}
+
+const VERSION: u8 = 1;

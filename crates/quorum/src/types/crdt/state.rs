@@ -1,0 +1,191 @@
+//! The replicated state of one key.
+//!
+//! The entries form an optimized observed-remove set (Bieniusa and others 2012, "An optimized conflict-free replicated
+//! set"): each has a dot, and a dot that the clock covers and no entry has was removed. A counter keeps one sum for each
+//! writer of the same clock.
+//!
+//! A clock would grow with each actor that ever wrote the key, so writers belong to *generations*. A replica writes only in
+//! its record's generation. Once all replicas have left a generation, their records together hold all of its updates, and
+//! one number, the floor, can stand for its writers. A stale copy cannot bring them back, however old it is.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use quorate_causality::{Dot, VersionVector};
+use quorate_core::StoreId;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{DataType, Update};
+use crate::types::error::Refusal;
+
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct State {
+    /// The generation of new updates. It is never below the floor.
+    pub(super) generation: u32,
+    pub(super) compacted: Compacted,
+    /// The number of updates of each writer from the floor on.
+    pub(super) clock: VersionVector,
+    /// The sum of each of those writers' increments, unless it is zero.
+    pub(super) sums: BTreeMap<StoreId, i128>,
+    /// Dots that were removed here before their additions arrived.
+    pub(super) removed: BTreeSet<Dot>,
+    pub(super) entries: BTreeMap<Dot, Entry>,
+    /// The time of the latest update in seconds since the Unix epoch, or zero if unknown.
+    pub(super) updated: u32,
+}
+
+/// What remains of the generations below the floor. The greater value wins a merge, by the order of the fields.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub(super) struct Compacted {
+    pub(super) floor: u32,
+    /// Decides between two compactions to one floor, of which one saw more updates.
+    pub(super) updates: u64,
+    pub(super) sum: i128,
+}
+
+/// A member of a set, whose value is empty, or one value of a map's field.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Entry {
+    pub(super) name: Bytes,
+    pub(super) value: Bytes,
+}
+
+impl State {
+    /// Applies an update on the replica `actor`. `random` names the writer, if this actor has none in this generation.
+    pub(crate) fn apply(
+        &mut self,
+        update: &Update,
+        actor: StoreId,
+        random: u32,
+        seconds: u32,
+    ) -> Result<(), Refusal> {
+        // No replica is more than one generation ahead of another.
+        if update.removed.iter().any(|dot| generation_of(dot.actor()) > self.generation.saturating_add(1)) {
+            return Err(Refusal::Context);
+        }
+        for dot in &update.removed {
+            self.entries.remove(dot);
+            self.removed.insert(*dot);
+        }
+        if update.added.is_some() || update.increment != 0 {
+            let writer = self.writer_of(actor, random);
+            let dot = self.clock.increment(writer).map_err(|_| Refusal::TooLarge)?;
+            if let Some(added) = &update.added {
+                // Equal members need only their newest dot. A map keeps the values that the writer has not seen.
+                if update.data_type == DataType::Set {
+                    self.entries.retain(|_, entry| entry.name != added.name);
+                }
+                self.entries.insert(dot, added.clone());
+            }
+            let sum = self.sums.entry(writer).or_default();
+            *sum = sum.saturating_add(update.increment.into());
+        }
+        self.updated = self.updated.max(seconds);
+        self.normalize();
+        Ok(())
+    }
+
+    /// Merges another replica's state. It is commutative, associative and idempotent.
+    pub(crate) fn merge(&mut self, other: &Self) -> Result<(), Refusal> {
+        let mut clock = self.clock.clone();
+        clock.merge(&other.clock).map_err(|_| Refusal::TooLarge)?;
+        let unseen = other.entries.iter().filter(|(dot, _)| !self.has_seen(**dot));
+        let unseen: Vec<(Dot, Entry)> = unseen.map(|(dot, entry)| (*dot, entry.clone())).collect();
+        self.entries.retain(|dot, _| other.entries.contains_key(dot) || !other.has_seen(*dot));
+        self.entries.extend(unseen);
+        for (writer, count) in other.clock.iter() {
+            if count > self.clock.get(writer) {
+                self.sums.insert(writer, other.sum_of(writer));
+            }
+        }
+        self.clock = clock;
+        self.removed.extend(&other.removed);
+        self.generation = self.generation.max(other.generation);
+        self.compacted = self.compacted.max(other.compacted);
+        self.updated = self.updated.max(other.updated);
+        self.normalize();
+        Ok(())
+    }
+
+    pub(crate) fn generation(&self) -> u32 {
+        self.generation
+    }
+
+    /// Begins a compaction, unless one is in progress.
+    pub(crate) fn start_generation(&mut self) {
+        if !self.is_compacting() {
+            self.generation = self.generation.saturating_add(1);
+        }
+    }
+
+    pub(crate) fn is_compacting(&self) -> bool {
+        self.generation > self.compacted.floor
+    }
+
+    /// Drops the writers below `floor`. This state must include the records of all replicas, each at that generation or later.
+    pub(crate) fn compact(&mut self, floor: u32) {
+        assert!(floor <= self.generation, "a replica's generation is part of the merged state");
+        if floor <= self.compacted.floor {
+            return;
+        }
+        for (writer, count) in self.clock.iter().filter(|(writer, _)| generation_of(*writer) < floor) {
+            self.compacted.updates = self.compacted.updates.saturating_add(count);
+            self.compacted.sum = self.compacted.sum.saturating_add(self.sum_of(writer));
+        }
+        self.compacted.floor = floor;
+        self.normalize();
+    }
+
+    /// The number of items that a compaction would drop.
+    pub(crate) fn metadata_len(&self) -> usize {
+        self.clock.len() + self.removed.len()
+    }
+
+    /// The time of the last update, if the record can be purged like a tombstone.
+    ///
+    /// A record that has left generation zero stays. A replica without it would write below the floor of a replica that
+    /// has missed the purge.
+    pub(crate) fn tombstone(&self) -> Option<u32> {
+        let is_empty = self.entries.is_empty() && self.count() == 0;
+        (is_empty && self.generation == 0).then_some(self.updated)
+    }
+
+    pub(super) fn count(&self) -> i128 {
+        self.sums.values().fold(self.compacted.sum, |total, sum| total.saturating_add(*sum))
+    }
+
+    pub(super) fn sum_of(&self, writer: StoreId) -> i128 {
+        self.sums.get(&writer).copied().unwrap_or(0)
+    }
+
+    /// Whether this state has the update with this dot, or has removed it.
+    pub(super) fn has_seen(&self, dot: Dot) -> bool {
+        generation_of(dot.actor()) < self.compacted.floor
+            || self.clock.contains(dot)
+            || self.removed.contains(&dot)
+    }
+
+    /// A writer ID is the generation (32 bits), a hash of the actor (64 bits) and a random part (32 bits). The random part
+    /// keeps a key that was purged from using a dot again, which an old snapshot may still name.
+    fn writer_of(&self, actor: StoreId, random: u32) -> StoreId {
+        let prefix = u128::from(self.generation) << 64 | u128::from(xxh3_64(&actor.get().to_le_bytes()));
+        let known = self.clock.iter().map(|(writer, _)| writer).find(|writer| writer.get() >> 32 == prefix);
+        known.unwrap_or(StoreId::new(prefix << 32 | u128::from(random)))
+    }
+
+    /// Drops what other fields imply, so that equal states have equal bytes.
+    fn normalize(&mut self) {
+        let floor = self.compacted.floor;
+        let is_current = |writer: StoreId| generation_of(writer) >= floor;
+        if !self.clock.iter().all(|(writer, _)| is_current(writer)) {
+            let current = self.clock.iter().filter(|(writer, _)| is_current(*writer));
+            self.clock = VersionVector::from_counts(current).expect("a part of a valid clock is valid");
+        }
+        self.sums.retain(|writer, sum| is_current(*writer) && *sum != 0);
+        self.removed.retain(|dot| is_current(dot.actor()) && !self.clock.contains(*dot));
+    }
+}
+
+pub(super) fn generation_of(writer: StoreId) -> u32 {
+    (writer.get() >> 96) as u32
+}

@@ -1,0 +1,71 @@
+//! A change to a set, map or counter.
+
+use bytes::Bytes;
+use quorate_causality::Dot;
+
+use super::state::Entry;
+use super::{DataType, Fields, Members};
+use crate::types::level::Level;
+use crate::types::operation::{Action, Context};
+
+/// A change to one key of a set, map or counter keyspace, for the sans-IO [`Node`](crate::protocol::Node).
+///
+/// To read such a key, use [`Action::Read`]. It returns at most one value, for [`Members::from_bytes`],
+/// [`Fields::from_bytes`] or [`count_from_bytes`](super::count_from_bytes).
+///
+/// ```
+/// use quorate_quorum::{Level, crdt::Update};
+///
+/// let action = Update::increment(1).into_action(Level::QUORUM);
+/// ```
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Update {
+    pub(crate) data_type: DataType,
+    pub(super) removed: Vec<Dot>,
+    pub(super) added: Option<Entry>,
+    pub(super) increment: i64,
+}
+
+impl Update {
+    /// Adds a member to a set.
+    pub fn add(member: impl Into<Bytes>) -> Self {
+        let added = Entry { name: member.into(), value: Bytes::new() };
+        Self { added: Some(added), ..Self::empty(DataType::Set) }
+    }
+
+    /// Removes the additions to a set that `observed` shows.
+    pub fn remove_members(observed: &Members) -> Self {
+        Self { removed: observed.0.dots(), ..Self::empty(DataType::Set) }
+    }
+
+    /// Sets a field of a map, and replaces the values that `observed` shows for that field.
+    pub fn insert(field: impl Into<Bytes>, value: impl Into<Bytes>, observed: &Fields) -> Self {
+        let added = Entry { name: field.into(), value: value.into() };
+        Self { removed: observed.dots_of(&added.name), added: Some(added), ..Self::empty(DataType::Map) }
+    }
+
+    /// Removes the values of a map that `observed` shows.
+    pub fn remove_fields(observed: &Fields) -> Self {
+        Self { removed: observed.dots(), ..Self::empty(DataType::Map) }
+    }
+
+    /// Adds `amount`, which may be negative, to a counter.
+    pub fn increment(amount: i64) -> Self {
+        Self { increment: amount, ..Self::empty(DataType::Counter) }
+    }
+
+    /// The action that applies this update at a consistency level.
+    pub fn into_action(self, level: Level) -> Action {
+        Action::Put { level, value: Some(self.encode()), context: Context::default() }
+    }
+
+    /// Whether it changes nothing.
+    #[cfg(feature = "driver")]
+    pub(crate) fn is_empty(&self) -> bool {
+        *self == Self::empty(self.data_type)
+    }
+
+    fn empty(data_type: DataType) -> Self {
+        Self { data_type, removed: Vec::new(), added: None, increment: 0 }
+    }
+}

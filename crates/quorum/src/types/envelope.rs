@@ -1,0 +1,217 @@
+//! The typed messages that the protocol logic sends and receives.
+//!
+//! The public [`Message`](crate::protocol::Message) is frozen at wire format 1, so [`compat`] converts at the node's edge. To
+//! extend the protocol, add a [`Version`], and send new payloads only to peers that have announced it.
+
+pub(crate) mod addresses;
+pub(crate) mod compat;
+pub(crate) mod control;
+pub(crate) mod exchange;
+pub(crate) mod losses;
+mod mark;
+
+use bytes::Bytes;
+use quorate_core::{BootId, StoreId, Time};
+use quorate_storage::Key;
+use quorate_storage::io::Urgency;
+
+use self::addresses::Addresses;
+use self::control::Control;
+use self::exchange::Exchange;
+pub(crate) use self::mark::Mark;
+use crate::types::layout::Entry;
+use crate::types::message::{Body, Epoch};
+
+/// A payload with its sender's identity. The fields are those of [`Message`](crate::protocol::Message).
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Envelope {
+    pub(crate) store: StoreId,
+    pub(crate) epoch: Epoch,
+    pub(crate) payload: Payload,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Payload {
+    /// A message that all versions have.
+    Base(Body),
+    /// How a peer on [`Version::V1`] answers each of the following.
+    Unsupported,
+    Hello(Box<Hello>),
+    Ping(Ping),
+    /// Echoes a ping. The mark is omitted if it was not recorded.
+    Pong(Ping),
+    List(List),
+    Listed(Listed),
+    /// From [`Version::V3`] on.
+    Control(Box<Control>),
+    /// From [`Version::V4`] on.
+    Exchange(Box<Exchange>),
+}
+
+/// A peer's protocol version, with what the version adds to a [`Hello`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) enum Version {
+    /// Release 0.1.0, which sends no hello.
+    #[default]
+    V1,
+    /// Release 0.1.1: the handshake, pings and key listings.
+    V2,
+    /// Release 0.1.2: agreement on views, and procedures.
+    V3(Provenance),
+    /// State transfer and handover by digests.
+    V4(Provenance),
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Hello {
+    /// Whether the sender needs an answer.
+    pub(crate) asks: bool,
+    pub(crate) boot: BootId,
+    /// The process incarnation whose hello this answers.
+    pub(crate) answers: Option<BootId>,
+    pub(crate) store: StoreId,
+    /// The recipient's last mark that the sender knows.
+    pub(crate) mark: Option<Mark>,
+    /// The recipient's generation and store ID in the sender's roster.
+    pub(crate) registered: Option<(u32, StoreId)>,
+    /// Whether the sender caught up without the recipient's records, which may therefore be the only copies.
+    pub(crate) has_forsaken: bool,
+    /// Whether the sender is catching up and has nothing left to erase.
+    pub(crate) is_refilling: bool,
+    pub(crate) wall: Option<Time>,
+    /// Hashes of the view and of the anti-entropy secret.
+    pub(crate) view: u64,
+    pub(crate) secret: Option<u16>,
+    /// The tombstone grace period in seconds.
+    pub(crate) grace: u64,
+    /// Hashes of the roster's entries. Empty until the sender has met a cluster.
+    pub(crate) stores: Vec<u64>,
+    /// Sorted by ID.
+    pub(crate) keyspaces: Vec<Entry>,
+    /// [`Support::Lacking`] in version 2.
+    pub(crate) support: Support,
+    /// The support for record format 2. [`Support::Lacking`] up to release 0.1.3.
+    pub(crate) features: Support,
+    pub(crate) version: Version,
+    /// Empty in version 2.
+    pub(crate) addresses: Addresses,
+}
+
+/// A node's support for self-describing values.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Support {
+    /// It runs an older release, or is configured to hold the encoding off.
+    Lacking = 0,
+    Ready = 1,
+    /// It knows that all members were ready.
+    Switched = 2,
+}
+
+impl Support {
+    pub(crate) fn from_u8(byte: u8) -> Self {
+        match byte {
+            0 => Self::Lacking,
+            1 => Self::Ready,
+            _ => Self::Switched,
+        }
+    }
+}
+
+/// Where the sender's view comes from.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Provenance {
+    pub(crate) has_plan: bool,
+    /// Whether the sender has new storage, and may have the view only from its configuration.
+    pub(crate) is_configured: bool,
+}
+
+/// Announces a mark. Its echo also shows that earlier messages on its lane are no longer in flight.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Ping {
+    pub(crate) boot: BootId,
+    pub(crate) sequence: u64,
+    pub(crate) urgency: Urgency,
+    pub(crate) mark: Option<Mark>,
+}
+
+/// Requests up to `limit` keys, from `from` on.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct List {
+    pub(crate) id: u64,
+    pub(crate) from: Key,
+    pub(crate) limit: u32,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Listed {
+    pub(crate) id: u64,
+    pub(crate) keys: Vec<Bytes>,
+    /// The first key that was not examined, unless the keyspace has ended.
+    pub(crate) next: Option<Bytes>,
+}
+
+impl From<Body> for Payload {
+    fn from(body: Body) -> Self {
+        Self::Base(body)
+    }
+}
+
+impl From<Control> for Payload {
+    fn from(control: Control) -> Self {
+        Self::Control(Box::new(control))
+    }
+}
+
+impl From<Exchange> for Payload {
+    fn from(exchange: Exchange) -> Self {
+        Self::Exchange(Box::new(exchange))
+    }
+}
+
+impl Version {
+    pub(crate) fn provenance(self) -> Option<Provenance> {
+        match self {
+            Self::V1 | Self::V2 => None,
+            Self::V3(provenance) | Self::V4(provenance) => Some(provenance),
+        }
+    }
+}
+
+impl Hello {
+    pub(crate) fn is_configured(&self) -> bool {
+        self.version.provenance().is_some_and(|provenance| provenance.is_configured)
+    }
+
+    pub(crate) fn has_plan(&self) -> bool {
+        self.version.provenance().is_some_and(|provenance| provenance.has_plan)
+    }
+
+    /// The first difference that makes working together unsafe.
+    pub(crate) fn conflict(&self, other: &Self, is_same_epoch: bool) -> Option<&'static str> {
+        // Store IDs are random, so only rosters of one cluster share any.
+        let is_related = self.stores.iter().any(|store| other.stores.contains(store));
+        let places_otherwise = |ours: &Entry| {
+            let at = other.keyspaces.binary_search_by_key(&ours.keyspace, |theirs| theirs.keyspace);
+            at.is_ok_and(|at| other.keyspaces[at].placement != ours.placement)
+        };
+        if !is_related && !self.stores.is_empty() && !other.stores.is_empty() {
+            Some("cluster")
+        } else if is_same_epoch && self.view != other.view {
+            Some("view")
+        } else {
+            (is_same_epoch && self.keyspaces.iter().any(places_otherwise)).then_some("strategy")
+        }
+    }
+
+    /// The first difference that a rolling restart may cause.
+    pub(crate) fn difference(&self, other: &Self) -> Option<&'static str> {
+        let mode = |entry: &Entry| (entry.keyspace, entry.kind);
+        if !self.keyspaces.iter().map(mode).eq(other.keyspaces.iter().map(mode)) {
+            Some("keyspaces")
+        } else if self.secret.zip(other.secret).is_some_and(|(ours, theirs)| ours != theirs) {
+            Some("anti_entropy.secret")
+        } else {
+            (self.grace != other.grace).then_some("tombstones_after")
+        }
+    }
+}

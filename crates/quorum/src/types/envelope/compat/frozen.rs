@@ -1,0 +1,188 @@
+//! The bytes of the payloads that extend wire format 1, as release 0.1.3 sends them. Later releases may only
+//! append fields.
+
+use bytes::Bytes;
+use quorate_core::{BootId, NodeId, StoreId, Time};
+use quorate_storage::internal::wire::Reader;
+use quorate_storage::io::Urgency;
+use quorate_storage::{Key, KeyspaceId};
+
+use super::{decode, encode, encode_payload, read_extension};
+use crate::types::crdt::DataType;
+use crate::types::envelope::addresses::Addresses;
+use crate::types::envelope::{
+    Envelope, Hello, List, Listed, Mark, Payload, Ping, Provenance, Support, Version,
+};
+use crate::types::keyspace::{Kind, Manner};
+use crate::types::layout::Entry;
+use crate::types::message::{Ask, Body, Epoch};
+use crate::types::wire;
+use crate::types::wire::frozen::assert_frozen;
+
+/// The record of the write that carries a payload.
+pub(crate) fn record_of(payload: &Payload) -> Bytes {
+    let Body::Request { ask: Ask::Write { record }, .. } = encode_payload(payload) else {
+        panic!("{payload:?} is not sent as a write")
+    };
+    record
+}
+
+pub(crate) fn payload_of(record: Bytes) -> Payload {
+    read_extension(&mut Reader::new(record)).unwrap()
+}
+
+#[test]
+fn the_messages_that_carry_a_payload_are_frozen() {
+    let envelope =
+        |payload| Envelope { store: StoreId::new(1), epoch: Epoch { view: 2, roster: 3 }, payload };
+    let listed = Payload::Listed(Listed { id: 4, keys: Vec::new(), next: None });
+    assert_frozen(
+        "",
+        |envelope: &Envelope| wire::encode_whole(&encode(envelope.clone())),
+        |bytes| decode(wire::decode(bytes).unwrap()).unwrap(),
+        &[
+            (
+                envelope(listed),
+                "01 01 01000000000000000000000000000000 0200000000000000 0300000000000000 \
+                 0000000000000000 0000000000000000 ffffffff ffffffff 04 00000000 04 0e000000 \
+                 05 0400000000000000 00000000 00",
+            ),
+            (
+                envelope(Payload::Unsupported),
+                "01 02 01000000000000000000000000000000 0200000000000000 0300000000000000 \
+                 0000000000000000 0000000000000000 ffffffff 07 07 00",
+            ),
+        ],
+    );
+}
+
+#[test]
+fn each_version_of_the_hello_is_frozen() {
+    let full = Hello {
+        asks: true,
+        answers: Some(BootId::new(4)),
+        mark: Some(mark()),
+        registered: Some((9, StoreId::new(10))),
+        is_refilling: true,
+        wall: Some(Time::from_nanos(11)),
+        secret: Some(12),
+        stores: vec![13],
+        keyspaces: vec![Entry {
+            keyspace: KeyspaceId::new(14),
+            kind: Kind::Plain(Manner::Register),
+            placement: 15,
+        }],
+        ..short_hello()
+    };
+    let version_3 = Hello {
+        support: Support::Ready,
+        version: Version::V3(Provenance { has_plan: true, is_configured: false }),
+        addresses: Addresses([(NodeId::new(4), (5, "a".to_owned()))].into()),
+        ..short_hello()
+    };
+    let version_4 = Hello {
+        support: Support::Switched,
+        version: Version::V4(Provenance { has_plan: false, is_configured: true }),
+        ..short_hello()
+    };
+    let with_features = Hello {
+        features: Support::Ready,
+        keyspaces: vec![Entry {
+            keyspace: KeyspaceId::new(14),
+            kind: Kind::Crdt(DataType::Set),
+            placement: 15,
+        }],
+        ..version_4.clone()
+    };
+    let short = "00 0100000000000000 00 02000000000000000000000000000000 00 00 01 00 00 \
+                 0300000000000000 00 1000000000000000 00000000 00000000";
+    let hello = |hello| Payload::Hello(Box::new(hello));
+    assert_frozen(
+        "01",
+        record_of,
+        payload_of,
+        &[
+            (
+                hello(full),
+                &format!(
+                    "01 0100000000000000 01 0400000000000000 02000000000000000000000000000000 \
+                     01 {MARK} 01 09000000 0a000000000000000000000000000000 01 01 \
+                     01 0b00000000000000 0300000000000000 01 0c00 1000000000000000 \
+                     01000000 0d00000000000000 01000000 0e000000 03 0f00000000000000 00"
+                ),
+            ),
+            (hello(short_hello()), &format!("{short} 00")),
+            (hello(version_3), &format!("{short} 01 01 00 01000000 0400000000000000 05000000 01 61")),
+            (hello(version_4), &format!("{short} 02 00 01 00000000 04")),
+            (
+                hello(with_features),
+                &format!("{short} 02 00 01 00000000 04 01 01000000 0e000000 05 0f00000000000000"),
+            ),
+        ],
+    );
+}
+
+#[test]
+fn a_hello_that_ends_before_its_support_byte_is_read() {
+    let hello = Payload::Hello(Box::new(short_hello()));
+    let record = record_of(&hello);
+    assert_eq!(payload_of(record.slice(..record.len() - 1)), hello);
+}
+
+#[test]
+fn pings_and_scans_are_frozen() {
+    let plain = Ping { boot: BootId::new(1), sequence: 2, urgency: Urgency::Normal, mark: None };
+    let marked = Ping { urgency: Urgency::Bulk, mark: Some(mark()), ..plain };
+    let list = List { id: 1, from: Key::new(KeyspaceId::new(2), Bytes::from("k")), limit: 3 };
+    let listed = Listed { id: 1, keys: vec!["k".into()], next: Some("n".into()) };
+    assert_frozen(
+        "",
+        record_of,
+        payload_of,
+        &[
+            (Payload::Ping(plain), "02 0100000000000000 0200000000000000 00 00"),
+            (Payload::Pong(marked), &format!("03 0100000000000000 0200000000000000 01 01 {MARK}")),
+            (Payload::List(list), "04 0100000000000000 02000000 01000000 6b 03000000"),
+            (Payload::Listed(listed), "05 0100000000000000 01000000 01000000 6b 01 01000000 6e"),
+        ],
+    );
+}
+
+// A new variant does not compile until it is listed here. Give it a case above.
+const _: fn(Payload) = |payload| match payload {
+    Payload::Unsupported | Payload::Ping(_) | Payload::Pong(_) | Payload::List(_) | Payload::Listed(_) => {}
+    Payload::Hello(hello) => match hello.version {
+        Version::V1 | Version::V2 | Version::V3(_) | Version::V4(_) => {}
+    },
+    // These are frozen beside their own codecs.
+    Payload::Base(_) | Payload::Control(_) | Payload::Exchange(_) => {}
+};
+
+fn short_hello() -> Hello {
+    Hello {
+        asks: false,
+        boot: BootId::new(1),
+        answers: None,
+        store: StoreId::new(2),
+        mark: None,
+        registered: None,
+        has_forsaken: true,
+        is_refilling: false,
+        wall: None,
+        view: 3,
+        secret: None,
+        grace: 16,
+        stores: Vec::new(),
+        keyspaces: Vec::new(),
+        support: Support::Lacking,
+        features: Support::Lacking,
+        version: Version::V2,
+        addresses: Addresses::default(),
+    }
+}
+
+fn mark() -> Mark {
+    Mark::new(StoreId::new(5), 6, BootId::new(7), 8)
+}
+
+const MARK: &str = "05000000000000000000000000000000 06000000 0700000000000000 0800000000000000";

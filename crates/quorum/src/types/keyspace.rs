@@ -1,0 +1,169 @@
+//! Keyspaces and their consistency modes.
+
+use std::fmt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use bytes::Bytes;
+use quorate_storage::MergeFn;
+
+use crate::types::crdt::DataType;
+
+/// The consistency mode of a keyspace, which cannot change.
+///
+/// Modes do not mix, because a plain write could bypass a compare-and-set. Records and requests carry their mode, and
+/// replicas reject a mismatch.
+#[doc(alias("consistency mode", "consistency model"))]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize), serde(rename_all = "snake_case"))]
+pub enum Manner {
+    /// Concurrent writes are kept as siblings until a client that has read them writes again. An acknowledged write
+    /// survives as long as one replica that holds it does; at level `ONE` there may be only one.
+    Causal,
+    /// Last-writer-wins by hybrid logical clock. Records are small, and one of two concurrent writes is lost.
+    ///
+    /// A coordinator with a slow clock can give a write an earlier timestamp than an already acknowledged one. If
+    /// replicas report that they held a later value before the write was sent, or all hold one of the same millisecond,
+    /// it is repeated with a new timestamp.
+    ///
+    /// With clock skew up to [`Config::drift_max`](crate::Config::drift_max), these anomalies remain:
+    ///
+    /// - The write is still lost if the earlier one reached the replicas less than one response time before.
+    /// - In a session, it is also lost if a replica missed the earlier write or does not answer within
+    ///   [`Config::resend_after`](crate::Config::resend_after). It does not lose to a value that its own session has
+    ///   seen.
+    /// - A client can read a sessionless write from less than a quorum before it gets its final timestamp, overwrite
+    ///   it, and see it reappear.
+    ///
+    /// If these matter, use [`Causal`](Self::Causal) keys or registers.
+    LastWriter,
+    /// A linearizable register, read and written without consensus (Attiya, Bar-Noy, Dolev 1995).
+    Register,
+    /// A linearizable register with compare-and-set (Rystsov 2018, "CASPaxos").
+    Consensus,
+}
+
+impl Manner {
+    pub(crate) const fn to_u8(self) -> u8 {
+        match self {
+            Self::Causal => 1,
+            Self::LastWriter => 2,
+            Self::Register => 3,
+            Self::Consensus => 4,
+        }
+    }
+
+    pub(crate) const fn from_u8(byte: u8) -> Option<Self> {
+        Some(match byte {
+            1 => Self::Causal,
+            2 => Self::LastWriter,
+            3 => Self::Register,
+            4 => Self::Consensus,
+            _ => return None,
+        })
+    }
+}
+
+impl fmt::Display for Manner {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Causal => "causal",
+            Self::LastWriter => "last-writer",
+            Self::Register => "register",
+            Self::Consensus => "consensus",
+        })
+    }
+}
+
+/// What a typed merge function returns for values that it cannot merge. Its address identifies it. A panic would do too, but may
+/// abort the process.
+static UNMERGED: [u8; 8] = *b"unmerged";
+
+pub(crate) fn unmerged() -> Bytes {
+    Bytes::from_static(&UNMERGED)
+}
+
+/// Merges all values into one; `None` if the function panics or declines.
+pub(crate) fn merge_all<'a>(
+    merge: MergeFn,
+    first: &Bytes,
+    others: impl IntoIterator<Item = &'a Bytes>,
+) -> Option<Bytes> {
+    let mut others = others.into_iter();
+    others.try_fold(first.clone(), |merged, other| {
+        // The function gets only shared slices, so a panic leaves no partial update.
+        let result = catch_unwind(AssertUnwindSafe(|| merge(&merged, other))).ok()?;
+        (result.as_ptr() != UNMERGED.as_ptr()).then_some(result)
+    })
+}
+
+/// A keyspace's consistency mode and optional merge function.
+#[derive(Clone, Copy, Debug)]
+pub struct Keyspace {
+    /// The consistency mode.
+    pub manner: Manner,
+    /// Merges the siblings of a causal keyspace into one value. With `None`, readers get all siblings.
+    pub merge: Option<MergeFn>,
+}
+
+impl Keyspace {
+    /// A causal keyspace whose reads return siblings.
+    pub const CAUSAL: Self = Self { manner: Manner::Causal, merge: None };
+    /// A last-writer-wins keyspace.
+    pub const LAST_WRITER: Self = Self { manner: Manner::LastWriter, merge: None };
+    /// A linearizable register.
+    pub const REGISTER: Self = Self { manner: Manner::Register, merge: None };
+    /// A linearizable register with compare-and-set.
+    #[cfg(feature = "consensus")]
+    pub const CONSENSUS: Self = Self { manner: Manner::Consensus, merge: None };
+
+    /// A keyspace in which each key holds an observed-remove [set](crate::crdt).
+    #[doc(alias("CRDT", "OR-set", "ORSWOT"))]
+    pub const SET: Self = Self::merged(DataType::Set.marker());
+    /// A keyspace in which each key holds an observed-remove [map](crate::crdt).
+    #[doc(alias = "OR-map")]
+    pub const MAP: Self = Self::merged(DataType::Map.marker());
+    /// A keyspace in which each key holds a [counter](crate::crdt).
+    pub const COUNTER: Self = Self::merged(DataType::Counter.marker());
+
+    /// A causal keyspace whose siblings are combined by `merge`. For serde values, use `merged_as`.
+    pub const fn merged(merge: MergeFn) -> Self {
+        Self { manner: Manner::Causal, merge: Some(merge) }
+    }
+
+    pub(crate) fn data_type(&self) -> Option<DataType> {
+        let merge = self.merge?;
+        DataType::ALL.into_iter().find(|data_type| std::ptr::fn_addr_eq(merge, data_type.marker()))
+    }
+
+    pub(crate) fn kind(&self) -> Kind {
+        self.data_type().map_or(Kind::Plain(self.manner), Kind::Crdt)
+    }
+}
+
+/// What all users of a keyspace must agree on: its consistency mode, or its data type.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Kind {
+    Plain(Manner),
+    Crdt(DataType),
+}
+
+impl Kind {
+    #[cfg(feature = "driver")]
+    pub(crate) const fn manner(self) -> Manner {
+        match self {
+            Self::Plain(manner) => manner,
+            Self::Crdt(_) => Manner::Causal,
+        }
+    }
+
+    pub(crate) const fn to_u8(self) -> u8 {
+        match self {
+            Self::Plain(manner) => manner.to_u8(),
+            Self::Crdt(data_type) => data_type.to_u8(),
+        }
+    }
+
+    pub(crate) fn from_u8(byte: u8) -> Option<Self> {
+        Manner::from_u8(byte).map(Self::Plain).or(DataType::from_u8(byte).map(Self::Crdt))
+    }
+}

@@ -1,0 +1,254 @@
+//! Messages of the leaderless protocol.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_causality::{HybridStamp, VersionVector};
+use quorate_core::{BootId, NodeId, StoreId};
+use quorate_storage::{Key, KeyspaceId};
+
+use crate::types::error::Refusal;
+use crate::types::keyspace::Manner;
+use crate::types::session::Dependencies;
+use crate::types::version::Ordinal;
+use crate::types::view::View;
+
+/// A message of the leaderless protocol, encoded by [`wire`](crate::wire).
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Message {
+    /// The sender's store ID, to which its acknowledgements are bound.
+    pub store: StoreId,
+    /// The sender's epoch.
+    pub epoch: Epoch,
+    /// The payload.
+    pub body: Body,
+}
+
+/// The version of the cluster configuration. Acknowledgements from different epochs are not counted together.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
+pub struct Epoch {
+    /// The epoch of the [`View`].
+    pub view: u64,
+    /// The hash of the [`Roster`].
+    pub roster: u64,
+}
+
+/// The registered store ID of each node.
+///
+/// A node that lost its storage registers a new store ID under the next generation. The roster's hash is part of the
+/// [`Epoch`], so an acknowledgement from the lost storage cannot form a quorum with later ones.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Roster {
+    /// The generation and store ID of each node.
+    pub stores: BTreeMap<NodeId, (u32, StoreId)>,
+}
+
+/// Matches a reply to its request: one round of one operation in one process incarnation.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct CallId {
+    /// The coordinator's process incarnation.
+    pub boot: BootId,
+    /// The operation.
+    pub operation: u64,
+    /// The round of the operation. Answers to another round are not counted.
+    pub attempt: u32,
+}
+
+impl CallId {
+    /// The read before a tombstone purge counts its attempts from here, so that replicas can recognise it.
+    pub(crate) const PURGE_ATTEMPT: u32 = 1 << 31;
+}
+
+/// The sender and header of a [`Body::Request`].
+pub(crate) struct Request {
+    pub(crate) from: NodeId,
+    pub(crate) epoch: Epoch,
+    pub(crate) call: CallId,
+    pub(crate) key: Key,
+    pub(crate) manner: Manner,
+}
+
+/// The sender and header of a [`Body::Reply`].
+#[derive(Clone, Copy)]
+pub(crate) struct Reply {
+    pub(crate) from: NodeId,
+    pub(crate) store: StoreId,
+    pub(crate) epoch: Epoch,
+    pub(crate) call: CallId,
+}
+
+/// The payload of a [`Message`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Body {
+    /// A request from a coordinator to a replica.
+    Request {
+        /// The request ID.
+        call: CallId,
+        /// The key.
+        key: Key,
+        /// The consistency mode that the coordinator expects.
+        manner: Manner,
+        /// The requested action.
+        ask: Ask,
+    },
+    /// A replica's reply.
+    Reply {
+        /// The request ID.
+        call: CallId,
+        /// The result.
+        answer: Answer,
+    },
+    /// A newer view.
+    View(View),
+    /// The sender's roster.
+    Roster(Roster),
+    /// Registers the sender's store ID, replacing any earlier one.
+    Register {
+        /// The generation that the sender claims.
+        generation: u32,
+    },
+    /// Requests a page of the sender's keys for state transfer.
+    Pull {
+        /// The state transfer's ID.
+        fill: u64,
+        /// The keyspace.
+        keyspace: KeyspaceId,
+        /// The first key, inclusive.
+        from: Bytes,
+        /// The size limit in bytes. The first record is returned even if it is larger.
+        bytes_max: u32,
+    },
+    /// A page of state transfer.
+    Pulled {
+        /// The state transfer's ID.
+        fill: u64,
+        /// The keyspace.
+        keyspace: KeyspaceId,
+        /// The requested first key.
+        from: Bytes,
+        /// Keys and records.
+        records: Vec<(Bytes, Bytes)>,
+        /// The start of the next page; `None` at the end of the keyspace.
+        next: Option<Bytes>,
+    },
+    /// Reports the sender's state transfer progress.
+    Standing {
+        /// The latest view epoch for which the sender has caught up.
+        filled: u64,
+        /// Whether the recipient should report its own progress.
+        asks: bool,
+    },
+    /// An anti-entropy message about the keys of one replica set.
+    Compare {
+        /// The initiator's session ID.
+        session: u64,
+        /// The replica set, sorted.
+        set: Vec<NodeId>,
+        /// The message's role in the session.
+        say: Say,
+        /// The encoded [`reconcile`](quorate_storage::reconcile) message.
+        bytes: Bytes,
+    },
+}
+
+/// The role of an anti-entropy message.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub enum Say {
+    /// A message from the initiator.
+    Question,
+    /// A reply from the responder.
+    Answer,
+    /// The initiator's final request for the records that it lacks.
+    Request,
+}
+
+/// A coordinator's request to a replica.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Ask {
+    /// Return the record.
+    Read,
+    /// Return the record's digest.
+    Digest,
+    /// Return the register's tag.
+    Tag,
+    /// Merge this record into the stored one.
+    Write {
+        /// The record.
+        record: Bytes,
+    },
+    /// Assign a dot (a unique version) to a causal write, and store it.
+    Mint {
+        /// The writer's causal context.
+        context: Box<VersionVector>,
+        /// IDs of up to 80 observed writes that may reappear under a second dot.
+        writes: Vec<u64>,
+        /// The value; `None` deletes.
+        value: Option<Bytes>,
+        /// The writer's session dependencies.
+        dependencies: Dependencies,
+        /// Whether another replica was also asked and may assign a second dot.
+        is_doubled: bool,
+    },
+    /// Paxos phase 1: promise a ballot.
+    Prepare {
+        /// The ballot.
+        ballot: Ordinal,
+    },
+    /// Paxos phase 2: accept a proposal.
+    Accept {
+        /// The value, its ballot, and the latest change of up to eight proposers.
+        proposal: Bytes,
+        /// The next ballot to promise, which lets the same proposer skip phase 1.
+        promise: Option<Ordinal>,
+    },
+    /// Store a hint for an unreachable replica.
+    Hint {
+        /// The target replica.
+        owner: NodeId,
+        /// The record.
+        record: Bytes,
+    },
+    /// Purge a tombstone if it is unchanged.
+    Purge {
+        /// The digest of the record.
+        digest: u128,
+    },
+}
+
+/// A replica's reply to a coordinator.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Answer {
+    /// The record, if any. For [`Ask::Mint`], the durable record that includes the new value.
+    Record(Option<Bytes>),
+    /// The record's digest; zero without one.
+    Digest(u128),
+    /// The register's tag.
+    Tag(Ordinal),
+    /// The write, acceptance, hint or purge is durable.
+    Done,
+    /// The ballot is promised. Carries the previously accepted record, if any.
+    Promised(Option<Bytes>),
+    /// The replica has promised this competing ballot.
+    Outbid(Ordinal),
+    /// For [`Ask::Write`]: the stored last-writer-wins value has a later timestamp.
+    Later {
+        /// The stored value's timestamp.
+        stamp: HybridStamp,
+        /// A lower bound on how long the replica has held it.
+        held: Duration,
+    },
+    /// The replica rejected the request.
+    Refused(Refusal),
+}
+
+impl Refusal {
+    /// Whether the replica would refuse a retry too.
+    pub(crate) fn is_final(self) -> bool {
+        use Refusal::*;
+        match self {
+            Manner(_) | Keyspace | TooLarge | Malformed | Context | Drift | Damaged | Changed => true,
+            StaleView | OwnerBehind | StaleRoster | Filling | NotOwner | Overloaded | Behind => false,
+        }
+    }
+}

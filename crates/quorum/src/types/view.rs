@@ -1,0 +1,274 @@
+//! Cluster membership and the replicas of a key.
+
+mod plan;
+mod strategy;
+
+pub(crate) use plan::{Plan, PlannedView};
+pub use strategy::{Placed, Strategy, ZonedRendezvous};
+
+use std::fmt;
+
+use quorate_core::NodeId;
+use quorate_storage::Key;
+use quorate_storage::error::ConfigError;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::types::level::Shape;
+
+/// A failure domain, such as a data centre or rack.
+#[doc(alias("rack", "datacenter", "failure domain"))]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
+#[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize), serde(transparent))]
+pub struct Zone(u32);
+
+impl Zone {
+    /// Creates a zone from a number.
+    pub const fn new(id: u32) -> Self {
+        Self(id)
+    }
+
+    /// Returns the number.
+    pub const fn get(self) -> u32 {
+        self.0
+    }
+}
+
+impl fmt::Display for Zone {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "zone {}", self.0)
+    }
+}
+
+/// A cluster member and its location.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize), serde(deny_unknown_fields))]
+pub struct Member {
+    /// The node.
+    pub node: NodeId,
+    /// The machine that the node runs on. A level that requires `k` replicas also requires `k` hosts, or all of the
+    /// replicas' hosts if there are fewer.
+    pub host: u64,
+    /// Its zone.
+    pub zone: Zone,
+}
+
+impl Member {
+    /// Creates a member in zone 0, with its node ID as its host.
+    pub const fn new(node: NodeId) -> Self {
+        Self { node, host: node.get(), zone: Zone::new(0) }
+    }
+}
+
+impl From<NodeId> for Member {
+    fn from(node: NodeId) -> Self {
+        Self::new(node)
+    }
+}
+
+impl From<u64> for Member {
+    fn from(node: u64) -> Self {
+        Self::new(NodeId::new(node))
+    }
+}
+
+/// The cluster membership at one epoch.
+///
+/// `Store::add_node` and the other [procedures](crate::procedure::Procedure) build the views of a change themselves. An external
+/// authority, such as a Raft group, can submit views instead. It must not issue two joint views with the same epoch:
+/// nodes that hold such views reject each other until [`abort`](Self::abort) is submitted.
+///
+/// A membership change takes two steps, so that the quorums of consecutive views overlap:
+///
+/// 1. The [`joint`](Self::joint) view makes operations meet their level among both the old and the new replicas. Start
+///    new nodes with this view.
+/// 2. The [`complete`](Self::complete) view can be submitted immediately. A node adopts it once all new members have
+///    caught up ([`Event::Filled`](crate::status::Event::Filled)). Former replicas then delete their copies.
+///
+/// ```
+/// use quorate_quorum::{NodeId, View};
+/// use quorate_quorum::view::Member;
+///
+/// let members = |count| (1..=count).map(NodeId::new).map(Member::new);
+/// let joint = View::new(3, members(3)).joint(members(4));
+/// assert!(!joint.is_member(NodeId::new(4)));
+/// assert!(joint.complete().is_member(NodeId::new(4)));
+/// ```
+///
+/// A joint view that follows a view without a change takes effect at once. Any other needs the votes of a majority of the
+/// current members, so a change is either completed or aborted. A node that gets only the second view waits until the
+/// others have made the change.
+///
+/// Any other successor is rejected with [`Event::Refused`](crate::status::Event::Refused). Only a procedure can change the
+/// replication factor. To move a member to another host or zone, list its new location in a joint view.
+#[doc(alias = "membership")]
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize), serde(deny_unknown_fields))]
+pub struct View {
+    /// The view's version, starting at 1. A procedure skips some numbers.
+    pub epoch: u64,
+    /// The replication factor. With fewer members than this, each member holds all keys.
+    #[doc(alias = "replication factor")]
+    pub replicas: u8,
+    /// The members, sorted by node ID.
+    pub members: Vec<Member>,
+    /// The new members, during a membership change.
+    pub next: Option<Vec<Member>>,
+}
+
+impl View {
+    /// The maximum number of members.
+    pub const MEMBERS_MAX: usize = 1024;
+    /// The maximum replication factor.
+    pub const REPLICAS_MAX: u8 = 15;
+
+    /// The maximum epoch.
+    pub const EPOCH_MAX: u64 = 1 << 62;
+
+    /// Creates a cluster's initial view, with epoch 1 and replication factor `replicas`.
+    pub fn new(replicas: u8, members: impl IntoIterator<Item = Member>) -> Self {
+        let mut members: Vec<_> = members.into_iter().collect();
+        members.sort_unstable();
+        Self { epoch: 1, replicas, members, next: None }
+    }
+
+    /// Returns the view that starts a change. `next` is the full new member list.
+    pub fn joint(&self, next: impl IntoIterator<Item = Member>) -> Self {
+        let mut next: Vec<_> = next.into_iter().collect();
+        next.sort_unstable();
+        Self { epoch: self.epoch.saturating_add(1), next: Some(next), ..self.clone() }
+    }
+
+    /// Returns the view that completes the change. If none is in progress, only the epoch advances.
+    pub fn complete(&self) -> Self {
+        let members = self.next.clone().unwrap_or_else(|| self.members.clone());
+        Self { epoch: self.epoch.saturating_add(1), replicas: self.replicas, members, next: None }
+    }
+
+    /// Returns the view that cancels the change in progress and keeps the current members.
+    pub fn abort(&self) -> Self {
+        Self { epoch: self.epoch.saturating_add(1), next: None, ..self.clone() }
+    }
+
+    /// Whether an application may submit this view after `old`. Of a view that is not the very next, only the replication
+    /// factor can be checked.
+    pub(crate) fn may_follow(&self, old: &Self) -> bool {
+        let shares = old.members == self.members || old.next.as_ref() == Some(&self.members);
+        old.epoch == 0 || (self.replicas == old.replicas && (shares || self.epoch != old.epoch + 1))
+    }
+
+    /// Checks that the view is well formed.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the epoch, replication factor or member count is zero or above its maximum, or if members are unsorted
+    /// or duplicated.
+    pub fn validate(&self) -> Result<(), ConfigError> {
+        let error = |reason| Err(ConfigError { field: "view", reason });
+        if self.epoch == 0 || self.epoch > Self::EPOCH_MAX {
+            return error("epoch must be between 1 and 2^62");
+        }
+        if self.replicas == 0 || self.replicas > Self::REPLICAS_MAX {
+            return error("replicas must be between 1 and 15");
+        }
+        for members in [Some(&self.members), self.next.as_ref()].into_iter().flatten() {
+            if members.is_empty() || members.len() > Self::MEMBERS_MAX {
+                return error("there must be between 1 and 1024 members");
+            }
+            if members.windows(2).any(|pair| pair[0].node >= pair[1].node) {
+                return error("members must be sorted by node ID, without duplicates");
+            }
+        }
+        Ok(())
+    }
+
+    /// Looks up a node among the current members, then among the joining ones.
+    pub fn member(&self, node: NodeId) -> Option<&Member> {
+        let find = |members: &'_ Vec<Member>| members.binary_search_by_key(&node, |member| member.node).ok();
+        match find(&self.members) {
+            Some(at) => self.members.get(at),
+            None => self.next.as_ref().and_then(|next| next.get(find(next)?)),
+        }
+    }
+
+    /// Whether the node is a current member. Joining nodes are not.
+    pub fn is_member(&self, node: NodeId) -> bool {
+        self.members.binary_search_by_key(&node, |member| member.node).is_ok()
+    }
+
+    /// The IDs of current and joining members, sorted and without duplicates.
+    pub fn nodes(&self) -> Vec<NodeId> {
+        let mut nodes: Vec<_> =
+            self.members.iter().chain(self.next.iter().flatten()).map(|member| member.node).collect();
+        nodes.sort_unstable();
+        nodes.dedup();
+        nodes
+    }
+
+    /// The replicas of a key. `next_replicas` is the replication factor among the new members.
+    pub(crate) fn owners(&self, strategy: &dyn Strategy, key: &Key, next_replicas: u8) -> Owners {
+        let place = |members: &[Member], replicas: u8| {
+            if members.len() <= usize::from(replicas) {
+                // All members are replicas, whatever the strategy. The first replica rotates by key.
+                let mut owners = members.to_vec();
+                let turn = xxh3_64_with_seed(&key.bytes, u64::from(key.keyspace.get()));
+                owners.rotate_left((turn % members.len().max(1) as u64) as usize);
+                return owners;
+            }
+            let mut nodes = Vec::with_capacity(usize::from(replicas));
+            strategy.place(key, members, usize::from(replicas), &mut nodes);
+            let found = |node: NodeId| {
+                let at = members.binary_search_by_key(&node, |member| member.node).ok()?;
+                members.get(at).copied()
+            };
+            let mut owners: Vec<Member> = Vec::with_capacity(nodes.len());
+            for owner in nodes.into_iter().filter_map(found) {
+                // The application's strategy may return invalid nodes.
+                if owners.len() < usize::from(replicas) && !owners.contains(&owner) {
+                    owners.push(owner);
+                }
+            }
+            owners
+        };
+        let next = self.next.as_deref().map(|next| place(next, next_replicas));
+        Owners { current: place(&self.members, self.replicas), next }
+    }
+}
+
+/// The replicas of a key, in preference order.
+#[doc(alias("preference list", "replica set"))]
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Owners {
+    /// The current replicas.
+    pub current: Vec<Member>,
+    /// The new replicas, during a membership change.
+    pub next: Option<Vec<Member>>,
+}
+
+impl Owners {
+    /// The replica sets that must each meet the consistency level: one, or two during a change.
+    pub fn sets(&self) -> impl Iterator<Item = &[Member]> {
+        [Some(&self.current), self.next.as_ref()].into_iter().flatten().map(Vec::as_slice)
+    }
+
+    /// The current replicas followed by the new ones, without duplicates.
+    pub fn all(&self) -> Vec<Member> {
+        let mut all = self.current.clone();
+        all.extend(self.next.iter().flatten().filter(|member| !self.has_current(member.node)));
+        all
+    }
+
+    /// Whether the node is a current or new replica.
+    pub fn has(&self, node: NodeId) -> bool {
+        self.sets().any(|set| set.iter().any(|member| member.node == node))
+    }
+
+    /// Whether the node is a current replica.
+    pub fn has_current(&self, node: NodeId) -> bool {
+        self.current.iter().any(|member| member.node == node)
+    }
+}
+
+/// The zones of a set of replicas.
+pub(crate) fn shape_of(members: &[Member]) -> Shape {
+    Shape::new(members.iter().map(|member| (member.zone, 1)))
+}

@@ -1,0 +1,218 @@
+use bytes::{BufMut, Bytes, BytesMut};
+use quorate_core::{BootId, NodeId, StoreId};
+use quorate_storage::{Key, KeyspaceId};
+
+use super::{NONE, Reader, ReaderExt, WireError, Writer, answer, ask};
+use crate::types::keyspace::Manner;
+use crate::types::message::{Body, CallId, Roster, Say};
+use crate::types::view::{Member, View, Zone};
+
+pub(super) fn kind(body: &Body) -> u8 {
+    match body {
+        Body::Request { .. } => 1,
+        Body::Reply { .. } => 2,
+        Body::View(_) => 3,
+        Body::Roster(_) => 4,
+        Body::Register { .. } => 5,
+        Body::Pull { .. } => 6,
+        Body::Pulled { .. } => 7,
+        Body::Compare { .. } => 8,
+        Body::Standing { .. } => 9,
+    }
+}
+
+pub(super) fn encode<'a>(body: &'a Body, writer: &mut Writer<'a>) {
+    match body {
+        Body::Request { call, key, manner, ask } => {
+            put_call(writer.head, *call);
+            writer.head.put_u32_le(key.keyspace.get());
+            writer.head.put_u8(manner.to_u8());
+            writer.bytes(&key.bytes);
+            ask::encode(ask, writer);
+        }
+        Body::Reply { call, answer } => {
+            put_call(writer.head, *call);
+            answer::encode(answer, writer);
+        }
+        Body::View(view) => put_view(view, writer.head),
+        Body::Roster(roster) => put_roster(roster, writer.head),
+        Body::Register { generation } => writer.head.put_u32_le(*generation),
+        Body::Pull { fill, keyspace, from, bytes_max } => {
+            writer.head.put_u64_le(*fill);
+            writer.head.put_u32_le(keyspace.get());
+            writer.head.put_u32_le(*bytes_max);
+            writer.bytes(from);
+        }
+        Body::Pulled { fill, keyspace, from, records, next } => {
+            writer.head.put_u64_le(*fill);
+            writer.head.put_u32_le(keyspace.get());
+            writer.bytes(from);
+            writer.optional(next.as_ref());
+            writer.head.put_u32_le(records.len() as u32);
+            for (key, record) in records {
+                writer.bytes(key);
+                writer.bytes(record);
+            }
+        }
+        Body::Standing { filled, asks } => {
+            writer.head.put_u64_le(*filled);
+            writer.head.put_u8(u8::from(*asks));
+        }
+        Body::Compare { session, set, say, bytes } => {
+            writer.head.put_u64_le(*session);
+            writer.head.put_u8(match say {
+                Say::Question => 1,
+                Say::Answer => 2,
+                Say::Request => 3,
+            });
+            writer.head.put_u32_le(set.len() as u32);
+            set.iter().for_each(|node| writer.head.put_u64_le(node.get()));
+            writer.bytes(bytes);
+        }
+    }
+}
+
+pub(super) fn decode(kind: u8, reader: &mut Reader) -> Result<Body, WireError> {
+    Ok(match kind {
+        1 => {
+            let call = read_call(reader)?;
+            let keyspace = KeyspaceId::new(reader.u32()?);
+            let manner = Manner::from_u8(reader.u8()?).ok_or(WireError::Field("manner"))?;
+            let length = reader.length()?;
+            if length > Key::BYTES_MAX {
+                return Err(WireError::Field("key"));
+            }
+            let fields = ask::Fields::read(reader)?;
+            let key = Key { keyspace, bytes: reader.bytes(length)? };
+            Body::Request { call, key, manner, ask: fields.finish(reader)? }
+        }
+        2 => Body::Reply { call: read_call(reader)?, answer: answer::decode(reader)? },
+        3 => Body::View(read_view(reader)?),
+        4 => Body::Roster(read_roster(reader)?),
+        5 => Body::Register { generation: reader.u32()? },
+        6 => {
+            let fill = reader.u64()?;
+            let keyspace = KeyspaceId::new(reader.u32()?);
+            let bytes_max = reader.u32()?;
+            let length = reader.length()?;
+            Body::Pull { fill, keyspace, from: reader.bytes(length)?, bytes_max }
+        }
+        7 => decode_pulled(reader)?,
+        8 => {
+            let session = reader.u64()?;
+            let say = match reader.u8()? {
+                1 => Say::Question,
+                2 => Say::Answer,
+                3 => Say::Request,
+                _ => return Err(WireError::Field("part of a comparison")),
+            };
+            let count = reader.count(8)?;
+            let set = (0..count).map(|_| reader.u64().map(NodeId::new)).collect::<Result<Vec<_>, _>>()?;
+            let length = reader.length()?;
+            Body::Compare { session, set, say, bytes: reader.bytes(length)? }
+        }
+        9 => Body::Standing { filled: reader.u64()?, asks: reader.flag("question")? },
+        _ => return Err(WireError::Field("kind")),
+    })
+}
+
+fn decode_pulled(reader: &mut Reader) -> Result<Body, WireError> {
+    let fill = reader.u64()?;
+    let keyspace = KeyspaceId::new(reader.u32()?);
+    let from = reader.length()?;
+    let next = reader.optional_length()?;
+    let count = reader.count(8)?;
+    let lengths: Vec<(usize, usize)> =
+        (0..count).map(|_| Ok((reader.length()?, reader.length()?))).collect::<Result<_, WireError>>()?;
+    let from = reader.bytes(from)?;
+    let next = reader.optional_bytes(next)?;
+    let records: Vec<(Bytes, Bytes)> = lengths
+        .into_iter()
+        .map(|(key, record)| Ok((reader.bytes(key)?, reader.bytes(record)?)))
+        .collect::<Result<_, WireError>>()?;
+    if records.iter().any(|(key, _)| key.len() > Key::BYTES_MAX) {
+        return Err(WireError::Field("key"));
+    }
+    Ok(Body::Pulled { fill, keyspace, from, records, next })
+}
+
+fn put_call(head: &mut BytesMut, call: CallId) {
+    head.put_u64_le(call.boot.get());
+    head.put_u64_le(call.operation);
+    head.put_u32_le(call.attempt);
+}
+
+fn read_call(reader: &mut Reader) -> Result<CallId, WireError> {
+    Ok(CallId { boot: BootId::new(reader.u64()?), operation: reader.u64()?, attempt: reader.u32()? })
+}
+
+/// Writes the epoch, the replication factor, the members and the next members. The maximum count stands for no next
+/// members.
+pub(crate) fn put_view(view: &View, head: &mut BytesMut) {
+    head.put_u64_le(view.epoch);
+    head.put_u8(view.replicas);
+    put_members(&view.members, head);
+    match &view.next {
+        Some(next) => put_members(next, head),
+        None => head.put_u32_le(NONE),
+    }
+}
+
+fn put_members(members: &[Member], head: &mut BytesMut) {
+    head.put_u32_le(members.len() as u32);
+    for member in members {
+        head.put_u64_le(member.node.get());
+        head.put_u64_le(member.host);
+        head.put_u32_le(member.zone.get());
+    }
+}
+
+pub(crate) fn read_view(reader: &mut Reader) -> Result<View, WireError> {
+    let epoch = reader.u64()?;
+    let replicas = reader.u8()?;
+    let count = reader.count(MEMBER_BYTES)?;
+    let members = read_members(reader, count)?;
+    let next = match reader.optional_length()? {
+        Some(count) => {
+            let count = reader.room_for(count, MEMBER_BYTES)?;
+            Some(read_members(reader, count)?)
+        }
+        None => None,
+    };
+    let view = View { epoch, replicas, members, next };
+    view.validate().map_err(|_| WireError::Field("view"))?;
+    Ok(view)
+}
+
+fn read_members(reader: &mut Reader, count: usize) -> Result<Vec<Member>, WireError> {
+    (0..count)
+        .map(|_| {
+            let node = NodeId::new(reader.u64()?);
+            Ok(Member { node, host: reader.u64()?, zone: Zone::new(reader.u32()?) })
+        })
+        .collect()
+}
+
+/// Writes each node's ID, generation and store ID.
+pub(crate) fn put_roster(roster: &Roster, head: &mut BytesMut) {
+    head.put_u32_le(roster.stores.len() as u32);
+    for (node, (generation, store)) in &roster.stores {
+        head.put_u64_le(node.get());
+        head.put_u32_le(*generation);
+        head.put_u128_le(store.get());
+    }
+}
+
+pub(crate) fn read_roster(reader: &mut Reader) -> Result<Roster, WireError> {
+    let mut roster = Roster::default();
+    for _ in 0..reader.count(28)? {
+        let node = NodeId::new(reader.u64()?);
+        if roster.stores.last_key_value().is_some_and(|(last, _)| *last >= node) {
+            return Err(WireError::Field("roster"));
+        }
+        roster.stores.insert(node, (reader.u32()?, StoreId::new(reader.u128()?)));
+    }
+    Ok(roster)
+}
+
+const MEMBER_BYTES: usize = 20;
