@@ -3,6 +3,9 @@
 //! Each member calls [`Node::serve`], and other processes use a [`Client`]. The [manual](crate::manual::clients) has an
 //! example, the guarantees and the limits.
 
+// A command passes through `sessions`, which numbers it; `link`, which retries it; `servers`, which chooses a server; and
+// `exchange`, which makes one attempt. On the member, `server` admits it and proposes it to the node.
+
 mod admin;
 mod config;
 mod error;
@@ -190,7 +193,7 @@ impl<S: Service> Client<S> {
     ) -> Result<S::Response, ClientError> {
         let command = encode::<S>(command)?;
         let attempts = self.link().attempts();
-        let _place = if is_urgent { None } else { Some(attempts.acquire(&self.link().calls).await?) };
+        let _permit = if is_urgent { None } else { Some(attempts.acquire(&self.link().calls).await?) };
         self.response(self.sessions.propose(session, command, is_urgent, attempts).await?)
     }
 
@@ -253,10 +256,9 @@ impl<S: Service> Client<S> {
     ) -> Result<(S::Answer, ReadToken), ClientError> {
         let query = typed::encode(&query).map_err(|error| ClientError::Codec(error.0))?;
         let Answer { bytes, token, .. } = self.link().query(consistency, query).await?;
-        Ok((
-            typed::decode(&bytes).map_err(|error| ClientError::Codec(format!("the answer: {}", error.0)))?,
-            token,
-        ))
+        let answer =
+            typed::decode(&bytes).map_err(|error| ClientError::Codec(format!("the answer: {}", error.0)))?;
+        Ok((answer, token))
     }
 
     fn response(&self, Answer { bytes, response, token, .. }: Answer) -> Result<S::Response, ClientError> {

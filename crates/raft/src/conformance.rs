@@ -25,7 +25,7 @@
 //! conformance::storage(|seed| InMemory(Memory::new(u128::from(seed) + 1)));
 //! ```
 
-mod life;
+mod crashes;
 
 use std::ops::Range;
 
@@ -69,7 +69,7 @@ pub trait Subject {
 /// If the storage violates a rule.
 pub fn storage<S: Subject>(mut fresh: impl FnMut(u64) -> S) {
     cases(&mut fresh);
-    lives(0..LIVES, fresh);
+    lives(0..CRASH_SEEDS, fresh);
 }
 
 /// Runs the fixed test cases.
@@ -81,7 +81,7 @@ pub fn cases<S: Subject>(mut fresh: impl FnMut(u64) -> S) {
     let cases: [Case<S>; 11] = [
         ("rule 1: an empty storage recovers the default state", empty_recovers_as_nothing),
         ("rule 1: the fields of a write take effect in order", fields_take_effect_in_order),
-        ("rule 1: a large write is stored completely", large_is_taken),
+        ("rule 1: a large write is stored completely", large_write_is_stored),
         ("rule 2: what was synced survives a crash", synced_survives),
         ("rule 2: what is recovered is durable", recovered_is_durable),
         ("rule 2: the identity survives a crash", identity_survives),
@@ -107,7 +107,7 @@ pub fn cases<S: Subject>(mut fresh: impl FnMut(u64) -> S) {
 #[doc(alias = "crash test")]
 pub fn lives<S: Subject>(seeds: Range<u64>, mut fresh: impl FnMut(u64) -> S) {
     for seed in seeds {
-        life::check(&mut fresh(seed), seed);
+        crashes::check(&mut fresh(seed), seed);
     }
 }
 
@@ -162,7 +162,7 @@ fn fields_take_effect_in_order<S: Subject>(subject: &mut S) {
     assert_eq!(storage.entries(12, 15, usize::MAX).expect("readable"), log);
 }
 
-fn large_is_taken<S: Subject>(subject: &mut S) {
+fn large_write_is_stored<S: Subject>(subject: &mut S) {
     let mut storage = recovered(subject);
     let entries: Vec<Entry> = (1..=LARGE_ENTRIES).map(|index| entry(1, index)).collect();
     storage.write(&Write { entries: entries.clone(), ..write(1) }).expect("written");
@@ -340,4 +340,4 @@ fn snapshot(term: Term, index: Index) -> Snapshot {
 /// Entries in the large write: enough to exceed a small write buffer.
 const LARGE_ENTRIES: u64 = 20_000;
 /// The number of seeds that [`storage`] runs.
-const LIVES: u64 = 100;
+const CRASH_SEEDS: u64 = 100;

@@ -1,4 +1,11 @@
 //! The engine on Tokio: its event loop, its links, and the procedures that need its storage.
+//!
+//! A proposal takes this path:
+//!
+//! 1. `proposals` encodes the command on the caller's task, and sends it to the engine's task.
+//! 2. `driver` gives it to the engine, and carries out the engine's outputs.
+//! 3. `driver::disk` appends and syncs the entry, while `links` carries it to the peers.
+//! 4. Once the entry is committed, `driver::applier` applies it on the state machine's task, and answers the caller.
 
 // Rustdoc lists the methods of `Node` in the order of these modules. The blank lines keep rustfmt from sorting them.
 mod start;

@@ -162,14 +162,14 @@ impl Admin {
     /// As for [`safe_to_stop`](Self::safe_to_stop).
     pub async fn reserve_stop(&self, node: impl Into<NodeId>, time: Duration) -> Result<(), ClientError> {
         let request = AdminRequest::ReserveStop { millis: time.as_millis().try_into().unwrap_or(u64::MAX) };
-        let reason: Option<String> = match self
-            .call_member(node.into(), &request, self.0.config.timeout)
-            .await
-        {
-            Err(ClientError::Codec(_)) => Some("the node's release cannot answer this question".to_owned()),
-            answer => answer?,
+        let answer = self.call_member::<Option<String>>(node.into(), &request, self.0.config.timeout).await;
+        let reason = match answer {
+            Ok(None) => return Ok(()),
+            Ok(Some(reason)) => reason,
+            Err(ClientError::Codec(_)) => "the node's release cannot answer this question".to_owned(),
+            Err(error) => return Err(error),
         };
-        reason.map_or(Ok(()), |reason| Err(ClientError::UnsafeToStop(UnsafeToStop::new(reason))))
+        Err(ClientError::UnsafeToStop(UnsafeToStop::new(reason)))
     }
 
     /// Asks each member for its state. It needs no leader, only one server that answers. A member's own client gets
@@ -186,52 +186,8 @@ impl Admin {
                 problem.unwrap_or_else(|| "it has not formed yet".to_owned()),
             ));
         }
-        let ask = |member: Member| async {
-            let unreached = self.reach(&member).await;
-            let problem = match self
-                .call_node(member.id, &AdminRequest::Health, 2 * self.0.config.attempt_timeout)
-                .await
-            {
-                Ok(Health {
-                    problem,
-                    is_leader,
-                    term,
-                    applied,
-                    fault_tolerance,
-                    dropped_fields,
-                    is_disputed,
-                }) => {
-                    let term = Some(term);
-                    let applied = Some(applied);
-                    return Ok(MemberHealth {
-                        member,
-                        problem,
-                        is_leader,
-                        term,
-                        applied,
-                        fault_tolerance,
-                        dropped_fields,
-                        is_disputed,
-                    });
-                }
-                Err(ClientError::AdminDisabled) if matches!(self.0.route, Route::Remote(_)) => {
-                    return Err(ClientError::AdminDisabled);
-                }
-                Err(ClientError::Unavailable(cause)) => unreached.or(Some(cause)),
-                Err(error) => Some(error.to_string()),
-            };
-            Ok(MemberHealth {
-                member,
-                problem,
-                is_leader: false,
-                term: None,
-                applied: None,
-                fault_tolerance: None,
-                dropped_fields: Vec::new(),
-                is_disputed: false,
-            })
-        };
-        join_all(members.nodes.into_iter().map(ask)).await.into_iter().collect()
+        let answers = join_all(members.nodes.into_iter().map(|member| self.member_health(member))).await;
+        answers.into_iter().collect()
     }
 
     /// Downloads a backup to a new local file, as [`Node::backup_to`](crate::Node::backup_to) writes it, and returns its
@@ -301,7 +257,8 @@ impl Admin {
             if chunk.is_empty() {
                 break;
             }
-            (bytes, checksum) = (bytes + chunk.len() as u64, crc32c::crc32c_append(checksum, &chunk));
+            bytes += chunk.len() as u64;
+            checksum = crc32c::crc32c_append(checksum, &chunk);
             new = blocking(move || (&new.file).write_all(&chunk).map(|()| new)).await.map_err(failed)?;
             progress(bytes);
         }
@@ -310,6 +267,41 @@ impl Admin {
         }
         blocking(move || new.finish()).await.map_err(failed)?;
         Ok(EntryId::new(term, index))
+    }
+
+    /// Asks one member. Its silence is its problem, and does not fail the call.
+    async fn member_health(&self, member: Member) -> Result<MemberHealth, ClientError> {
+        let dial_error = self.reach(&member).await;
+        let limit = 2 * self.0.config.attempt_timeout;
+        let problem = match self.call_node::<Health>(member.id, &AdminRequest::Health, limit).await {
+            Ok(health) => {
+                return Ok(MemberHealth {
+                    member,
+                    problem: health.problem,
+                    is_leader: health.is_leader,
+                    term: Some(health.term),
+                    applied: Some(health.applied),
+                    fault_tolerance: health.fault_tolerance,
+                    dropped_fields: health.dropped_fields,
+                    is_disputed: health.is_disputed,
+                });
+            }
+            Err(ClientError::AdminDisabled) if matches!(self.0.route, Route::Remote(_)) => {
+                return Err(ClientError::AdminDisabled);
+            }
+            Err(ClientError::Unavailable(cause)) => dial_error.unwrap_or(cause),
+            Err(error) => error.to_string(),
+        };
+        Ok(MemberHealth {
+            member,
+            problem: Some(problem),
+            is_leader: false,
+            term: None,
+            applied: None,
+            fault_tolerance: None,
+            dropped_fields: Vec::new(),
+            is_disputed: false,
+        })
     }
 
     /// The member list of any server, which may be stale. It is empty only if no server that answers has one.
@@ -359,8 +351,8 @@ impl Admin {
     ) -> Result<T, ClientError> {
         let members = self.known_members().await?;
         let member = members.get(node).ok_or_else(|| self.error(AdminError::UnknownMember(node).into()))?;
-        let unreached = self.reach(member).await;
-        match (self.call_node(node, request, limit).await, unreached) {
+        let dial_error = self.reach(member).await;
+        match (self.call_node(node, request, limit).await, dial_error) {
             (Err(ClientError::Unavailable(_)), Some(cause)) => Err(ClientError::Unavailable(cause)),
             (answer, _) => answer,
         }
@@ -388,9 +380,9 @@ impl Admin {
             Route::Local(responder) if responder.id() == node => {
                 Ok(Box::pin(responder.respond(Caller::local(node), request)).await)
             }
-            Route::Local(responder) => match responder.transport().filter(|_| is_question) {
-                Some(transport) => self.0.call_node(&transport, node, &request, limit).await,
-                None => Err(Code::Refused.because("a local client reaches only its own node")),
+            Route::Local(responder) => match responder.transport() {
+                Some(transport) if is_question => self.0.call_node(&transport, node, &request, limit).await,
+                _ => Err(Code::Refused.because("a local client reaches only its own node")),
             },
         };
         reply.and_then(|reply| reply.result).map_err(|failure| self.error(failure))

@@ -1,3 +1,5 @@
+//! The timeouts and limits of a client and of a server.
+
 use std::time::Duration;
 
 #[cfg(feature = "serde")]

@@ -1,3 +1,5 @@
+//! The error of a client's call, which says whether the call took effect.
+
 use quorate_core::{InvalidConfig, Outcome};
 use quorate_driver::handle::UnsafeToStop;
 

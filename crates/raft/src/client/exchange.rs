@@ -51,6 +51,7 @@ impl Exchange {
         Message::new(protocol, request.encode(expected)).on_channel(self.group).on_lane(lane)
     }
 
+    /// Makes one attempt. `follows` lets a cluster that was restored from the client's carry out the request.
     pub(super) async fn call(
         &self,
         transport: &dyn Transport,
@@ -81,7 +82,8 @@ impl Exchange {
                 result => return receive(result, cluster.current.is_some()),
             }
         }
-        // Another cluster knows none of the sessions, but would carry these out.
+        // This server cannot compare clusters. Another cluster knows none of this client's sessions, but would carry out a request
+        // that has no session. So a harmless request first shows which cluster the server belongs to.
         if expected.is_some() || matches!(request, Request::Propose { once: None, .. } | Request::Admin(_)) {
             receive(send(&Request::Route, None).await, false).map_err(|failure| match failure.code {
                 Code::InDoubt => Failure { code: Code::Elsewhere, ..failure },
@@ -100,7 +102,7 @@ impl Exchange {
         let reply = Reply::decode(reply)
             .map_err(|error| Code::InDoubt.because(format!("the reply of node {node}: {error}")))?;
         // An instance that has committed nothing may not last. Nor may a recovered one before it has a leader.
-        let theirs = reply.token.instance.filter(|_| reply.token.index > 0);
+        let theirs = if reply.token.index > 0 { reply.token.instance } else { None };
         let is_own = match &reply.result {
             Err(failure) if is_checked => failure.code != Code::OtherCluster,
             _ if reply.leader.is_none() => is_checked || !self.pin.is_other(theirs),

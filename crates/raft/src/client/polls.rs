@@ -17,6 +17,7 @@ use crate::node::feed::buffer::{Cursor, Page};
 use crate::types::read_token::ReadToken;
 
 pub(super) struct Polls {
+    /// Limits the polls that wait on the server for events.
     waiting: Semaphore,
     /// For the streams that exceed `waiting`.
     brief: Semaphore,
@@ -28,7 +29,9 @@ struct Follower {
     node: Option<NodeId>,
     /// Selects the next candidate. Clients start at different ones.
     turn: u64,
-    sought: Option<Instant>,
+    /// When the client last looked for a follower.
+    searched: Option<Instant>,
+    /// When the client last checked that the follower keeps up.
     checked: Option<Instant>,
 }
 
@@ -56,15 +59,15 @@ impl Link {
         waits: bool,
     ) -> Result<(Page, ReadToken), ClientError> {
         let attempts = self.attempts();
-        let (place, wait) = match self.polls.waiting.try_acquire() {
-            Ok(place) => (place, if waits { POLL_WAIT } else { Duration::ZERO }),
+        let (permit, wait) = match self.polls.waiting.try_acquire() {
+            Ok(permit) => (permit, if waits { POLL_WAIT } else { Duration::ZERO }),
             Err(_) => (attempts.acquire(&self.polls.brief).await?, Duration::ZERO),
         };
         let request =
             |wait| Request::Poll { cursor, filter: filter.clone(), log: ReadToken::default(), wait };
         let Answer { bytes, token, .. } = self.send_now(&request(wait), Effect::None, attempts).await?;
         let page = protocol::decode_page(bytes).map_err(|error| ClientError::Codec(error.to_string()))?;
-        drop(place);
+        drop(permit);
         match (&page, &self.route) {
             (Page::Events(events), _) if events.items.is_empty() && waits && wait.is_zero() => {
                 sleep(PAUSE).await
@@ -127,11 +130,11 @@ impl Link {
         let mut candidates = servers.members();
         candidates.retain(|node| *node != leader);
         let mut follower = self.polls.follower();
-        if candidates.is_empty() || follower.sought.is_some_and(|at| at.elapsed() < SEARCH_INTERVAL) {
+        if candidates.is_empty() || follower.searched.is_some_and(|at| at.elapsed() < SEARCH_INTERVAL) {
             return;
         }
         follower.turn = follower.turn.wrapping_add(1);
-        follower.sought = Some(Instant::now());
+        follower.searched = Some(Instant::now());
         let link = Arc::clone(self);
         let node = candidates[(follower.turn % candidates.len() as u64) as usize];
         tokio::spawn(async move {

@@ -100,8 +100,10 @@ pub(super) struct Failure {
     pub(super) text: String,
 }
 
-/// Each is a `ClientError` of the same name, except for the first four and the last two. Only a request of version 2 gets
-/// the last three.
+/// Why an attempt failed. The numbers are sent, so the order is fixed.
+///
+/// The codes from `Indeterminate` to `Denied` become the `ClientError` of the same name. Only a request of version 2 gets
+/// `Denied`, `OtherCluster` or `Successor`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Code {
     /// Not done. Retry on another server.
@@ -196,7 +198,9 @@ impl Request {
         let mut head = Scratch::default();
         let out = &mut *head;
         out.put_u8(expected.map_or(VERSION, |_| WITH_EXPECTED));
-        expected.into_iter().for_each(|expected| expected.write(out));
+        if let Some(expected) = expected {
+            expected.write(out);
+        }
         let mut payload = None;
         match self {
             Self::Route => out.put_u8(0),
@@ -365,7 +369,9 @@ pub(super) fn encode_page(page: Page, from: Cursor, has_keys: bool) -> Bytes {
                 put_bytes(out, &item.event);
             });
             out.put_slice(&[has_more.into(), progress.is_some().into()]);
-            progress.iter().for_each(|progress| put_indexed(&mut out, progress));
+            if let Some(progress) = &progress {
+                put_indexed(&mut out, progress);
+            }
         }
         Page::Events(Events { items, next, progress, .. }) => {
             let last = items.last().map_or(from.index, |item| item.at.index);
@@ -462,7 +468,9 @@ fn keys(reader: &mut Reader) -> Result<Keys, WireError> {
 
 fn put_optional_bytes(out: &mut impl BufMut, bytes: Option<&[u8]>) {
     out.put_u8(bytes.is_some().into());
-    bytes.into_iter().for_each(|bytes| put_bytes(out, bytes));
+    if let Some(bytes) = bytes {
+        put_bytes(out, bytes);
+    }
 }
 
 const VERSION: u8 = 1;

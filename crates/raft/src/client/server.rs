@@ -53,7 +53,8 @@ impl Caller {
     }
 
     fn require(self, needed: Access) -> Result<(), Failure> {
-        let code = self.expected.map_or(Code::Refused, |_| Code::Denied);
+        // A client that sends version 1 of the protocol does not know `Denied`.
+        let code = if self.expected.is_some() { Code::Denied } else { Code::Refused };
         self.access.require(needed).map_err(|refusal| code.because(refusal.text()))
     }
 }
@@ -154,7 +155,9 @@ impl Server {
             )));
         }
         let replaced = groups.insert(group, Arc::clone(&served));
-        drop((groups, replaced));
+        // The replaced server may hold the last handle of its node, so it is dropped outside the lock.
+        drop(groups);
+        drop(replaced);
         Ok(Self { shared, group, served, node: Arc::clone(node) })
     }
 }
@@ -217,8 +220,10 @@ impl Shared {
                 protocol,
                 move |from, message| {
                     let (served, caller, request) = decode(&notified, from.node, message)?;
-                    let served = served.filter(|_| caller.access >= request.access());
-                    served.into_iter().for_each(|served| served.responder.notify(request.clone()));
+                    match served {
+                        Some(served) if caller.access >= request.access() => served.responder.notify(request),
+                        _ => {}
+                    }
                     Ok::<_, WireError>(())
                 },
                 move |from, call| {
@@ -307,7 +312,8 @@ impl Served {
         if *calls > 0 && bytes > 0 && used.bytes + bytes > self.config.bytes_max {
             return Err("bytes_max");
         }
-        (*calls, used.bytes) = (*calls + 1, used.bytes + bytes);
+        *calls += 1;
+        used.bytes += bytes;
         Ok(Admitted { served: self, client, class, bytes })
     }
 

@@ -38,6 +38,7 @@ type Searching = Shared<BoxFuture<'static, Found>>;
 #[derive(Default)]
 struct State {
     current: Option<Choice>,
+    /// Counts the choices, so that a late failure of an earlier choice does not move the client again.
     turn: u64,
     chosen: Option<Instant>,
     /// The address of the latest choice. The next search starts after it.
@@ -45,7 +46,8 @@ struct State {
     /// The members, as a server last reported them.
     members: BTreeMap<NodeId, String>,
     failed: Option<(NodeId, Instant)>,
-    strangers: Option<pinned::Strangers>,
+    /// Kept only by a client that [follows a replacement](Servers::follow_replacement).
+    foreign: Option<pinned::ForeignServers>,
     /// An answer from a working own cluster clears it.
     successor: Option<Successor>,
     /// The last addresses of the seeds, which serve while the names do not resolve.
@@ -59,7 +61,8 @@ struct State {
 
 impl State {
     fn choose(&mut self, node: NodeId, address: Option<String>) -> Choice {
-        (self.turn, self.chosen) = (self.turn + 1, Some(Instant::now()));
+        self.turn += 1;
+        self.chosen = Some(Instant::now());
         self.refusal = None;
         self.address = address.or_else(|| self.members.get(&node).cloned());
         *self.current.insert(Choice { node, turn: self.turn })
@@ -123,9 +126,10 @@ impl Servers {
         for (id, address) in &listed {
             let allowed = "an ID other than the client's own";
             InvalidConfig::require(*id != transport.local().node, "servers", id.get(), allowed)?;
-            if let Some(Err(error @ AddressError::Invalid { .. })) =
-                (!address.is_empty()).then(|| transport.set_peer_address(*id, address))
-            {
+            if address.is_empty() {
+                continue;
+            }
+            if let Err(error @ AddressError::Invalid { .. }) = transport.set_peer_address(*id, address) {
                 return Err(undialable("servers", address, &error));
             }
         }
@@ -226,8 +230,8 @@ impl Servers {
 
     pub(super) fn met_successor(&self, node: NodeId) {
         let mut state = self.lock();
-        let address =
-            state.address.clone().filter(|_| state.current.is_some_and(|choice| choice.node == node));
+        let is_chosen = state.current.is_some_and(|choice| choice.node == node);
+        let address = if is_chosen { state.address.clone() } else { None };
         state.successor = Some(Successor::met(state.successor.take(), address));
         drop(state);
         self.disconnect(node);
@@ -236,7 +240,9 @@ impl Servers {
     pub(super) fn met_own_cluster(&self) {
         let state = &mut *self.lock();
         state.successor = None;
-        state.strangers.iter_mut().for_each(pinned::Strangers::clear);
+        if let Some(foreign) = &mut state.foreign {
+            foreign.clear();
+        }
     }
 
     /// Drops a server of another cluster.
@@ -317,7 +323,8 @@ impl Servers {
                 .collect(),
         };
         let search = search.run().boxed().shared();
-        (state.search, state.searches) = (search.downgrade(), state.searches + 1);
+        state.search = search.downgrade();
+        state.searches += 1;
         (state.searches, search)
     }
 

@@ -28,11 +28,14 @@ struct Session {
 }
 
 /// Returns a session when its call ends or is cancelled. The next command's higher number then fences this one.
-pub(crate) struct Borrowed(Arc<Sessions>, Option<Session>);
+pub(crate) struct Borrowed {
+    pool: Arc<Sessions>,
+    session: Option<Session>,
+}
 
 impl Drop for Borrowed {
     fn drop(&mut self) {
-        self.0.lock().extend(self.1.take());
+        self.pool.lock().extend(self.session.take());
     }
 }
 
@@ -60,16 +63,17 @@ impl Sessions {
         is_urgent: bool,
         mut attempts: Attempts,
     ) -> Result<Answer, ClientError> {
-        let borrowed = slot.get_or_insert_with(|| Borrowed(Arc::clone(self), self.take()));
+        let borrowed = slot.get_or_insert_with(|| Borrowed { pool: Arc::clone(self), session: self.take() });
         let mut request = Request::Propose { once: None, version, command, is_urgent };
         let mut is_new = false;
         loop {
-            let Some(session) = &mut borrowed.1 else {
+            let Some(session) = &mut borrowed.session else {
                 // Boxed, to keep the futures of other calls small.
                 *borrowed = Box::pin(self.open(attempts.clone())).await?;
                 is_new = true;
                 continue;
             };
+            // All attempts of this command have one number, by which the cluster applies it once.
             session.sequence += 1;
             if let Request::Propose { once, .. } = &mut request {
                 *once = Some((session.id, session.sequence));
@@ -81,7 +85,7 @@ impl Sessions {
                     return Ok(answer);
                 }
                 Err(failure) if failure.code == Code::SessionExpired => {
-                    borrowed.1 = None;
+                    borrowed.session = None;
                     // If no attempt can have been applied, a new session may take the command.
                     if is_new || attempts.is_in_doubt {
                         return Err(attempts.error(failure));
@@ -92,7 +96,7 @@ impl Sessions {
         }
     }
 
-    /// Drops the sessions that might expire between two attempts, which would leave an outcome unknown.
+    /// Takes an idle session. It drops the sessions that might expire between two attempts, which would leave an outcome unknown.
     fn take(&self) -> Option<Session> {
         let mut idle = self.lock();
         std::iter::from_fn(|| idle.pop()).find(|session| session.renewed.elapsed() < session.timeout / 2)
@@ -112,7 +116,7 @@ impl Sessions {
                 return Err(ClientError::Codec("the server's session is truncated".to_owned()));
             };
             let session = Session { id, sequence: 0, timeout, renewed };
-            Ok(Borrowed(sessions, Some(session)))
+            Ok(Borrowed { pool: sessions, session: Some(session) })
         };
         tokio::spawn(open).await.unwrap_or(Err(ClientError::Closed))
     }

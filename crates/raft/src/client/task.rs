@@ -1,3 +1,5 @@
+//! Runs a part of a call on a task of its own, so that a caller that stops polling holds up no other.
+
 use std::panic::resume_unwind;
 
 use tokio::runtime::{Handle, Id};
@@ -13,5 +15,9 @@ pub fn runtime_id() -> Option<Id> {
 pub async fn in_task<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> Option<T> {
     let mut task = JoinSet::new();
     task.spawn(work);
-    task.join_next().await?.map_err(|error| error.try_into_panic().map(resume_unwind)).ok()
+    match task.join_next().await? {
+        Ok(output) => Some(output),
+        Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
+        Err(_) => None,
+    }
 }

@@ -58,7 +58,7 @@ pub(super) async fn acquire(
     let (answer, answered) = oneshot::channel();
     let task = tokio::spawn(claim.run(answer, dropped));
     let granted = answered.await.unwrap_or(Err(ProposeError::Stopped.into()))?;
-    Ok(granted.map(|(token, valid_until)| Lease { token, valid_until, interest, task }))
+    Ok(granted.map(|Grant { token, valid_until }| Lease { token, valid_until, interest, task }))
 }
 
 struct Claim {
@@ -73,7 +73,13 @@ struct Claim {
     unanswered: Mutex<Option<Borrowed>>,
 }
 
-type Answer = Result<Option<(u64, watch::Receiver<Instant>)>, LockError>;
+/// What the task tells its caller. `None` if the lock is taken and the claim does not wait.
+type Answer = Result<Option<Grant>, LockError>;
+
+struct Grant {
+    token: u64,
+    valid_until: watch::Receiver<Instant>,
+}
 
 impl Claim {
     async fn run(
@@ -83,32 +89,32 @@ impl Claim {
     ) -> Result<(), LockError> {
         let _releasing = match race(&mut dropped, self.hold(answer)).await {
             Ok(releasing) => releasing,
-            Err(Left::Nothing) => return Ok(()),
+            Err(Remains::Nothing) => return Ok(()),
             // Releasing a lost lease before it is dropped would cut short the holder's time to stop.
-            Err(Left::Claim) => dropped.await,
+            Err(Remains::Claim) => dropped.await,
         };
         timeout(self.ttl, self.release()).await.unwrap_or(Err(ProposeError::TimedOut.into()))
     }
 
     /// Acquires the lock, answers the caller, and renews the lease until it is lost.
-    async fn hold(&self, answer: oneshot::Sender<Answer>) -> Left {
+    async fn hold(&self, answer: oneshot::Sender<Answer>) -> Remains {
         let acquired = race(self.acquire(), self.access.cut_off()).await;
         let (token, sent) = match acquired.unwrap_or(Err(ProposeError::Stopped.into())) {
             Ok(Some(granted)) => granted,
             Ok(None) => {
                 let _ = answer.send(Ok(None));
-                return Left::Nothing;
+                return Remains::Nothing;
             }
             Err(error) => {
                 let _ = answer.send(Err(error));
-                return Left::Claim;
+                return Remains::Claim;
             }
         };
         let (extend, valid_until) = watch::channel(sent + self.validity());
-        let _ = answer.send(Ok(Some((token, valid_until))));
+        let _ = answer.send(Ok(Some(Grant { token, valid_until })));
         let _ = race(self.access.stopped(), self.renew(token, sent, &extend)).await;
         tracing::warn!(name = self.name, token, "the lease cannot be renewed and may be lost");
-        Left::Claim
+        Remains::Claim
     }
 
     /// Returns the token, and when the request that last extended the lease was sent.
@@ -119,14 +125,14 @@ impl Claim {
         let wait = self.wait == Wait::InQueue;
         let request = Request::Acquire { name: name.clone(), id, value: value.clone(), ttl, wait };
         let started = Instant::now();
-        let mut patience = self.interval();
+        let mut attempt_timeout = self.interval();
         let mut late_grants = 0;
         loop {
             let sent = Instant::now();
-            let reply = self.send(request.clone(), patience).await;
+            let reply = self.send(request.clone(), attempt_timeout).await;
             // On a slow link, requests that are all abandoned would keep the lock without the caller's knowing.
             let took = sent.elapsed();
-            patience = self.interval().max(took * 2);
+            attempt_timeout = self.interval().max(took * 2);
             match reply {
                 Ok(Reply::Held { token }) if took < self.interval() => return Ok(Some((token, sent))),
                 Ok(Reply::Held { .. }) if late_grants < LATE_GRANTS_MAX => late_grants += 1,
@@ -135,7 +141,7 @@ impl Claim {
                 Ok(Reply::Absent) => return Ok(None),
                 Ok(Reply::Full) => return Err(LockError::Full),
                 Ok(Reply::NoClock) => return Err(LockError::NoClock),
-                Err(error) if may_pass(&error) && (wait || started.elapsed() < TRY_MAX) => {
+                Err(error) if is_retryable(&error) && (wait || started.elapsed() < TRY_MAX) => {
                     sleep(RETRY_PAUSE).await;
                 }
                 Err(error) => return Err(error),
@@ -148,10 +154,9 @@ impl Claim {
         let coordinator = match &self.access {
             Access::Member(coordinator) => coordinator,
             Access::Remote(client) => {
-                return drop(
-                    remote::wait_for(client, &self.name, |held| held.is_some_and(|it| it.id == self.id))
-                        .await,
-                );
+                let _ = remote::wait_for(client, &self.name, |held| held.is_some_and(|it| it.id == self.id))
+                    .await;
+                return;
             }
         };
         let mut progress = coordinator.0.progress.clone();
@@ -179,6 +184,7 @@ impl Claim {
                 Ok(_) => return,
                 Err(_) => Instant::now() + RETRY_PAUSE,
             };
+            // A lease that has run out stays lost, because its holder may already have seen that.
             extend.send_if_modified(|valid_until| {
                 let extends = reply.is_ok() && Instant::now() < *valid_until;
                 if extends {
@@ -194,14 +200,14 @@ impl Claim {
             match self.send(Request::Release { name: self.name.clone(), id: self.id }, self.interval()).await
             {
                 Ok(_) => return Ok(()),
-                Err(error) if may_pass(&error) => sleep(RETRY_PAUSE).await,
+                Err(error) if is_retryable(&error) => sleep(RETRY_PAUSE).await,
                 Err(error) => return Err(error),
             }
         }
     }
 
     /// If a message is lost, `proposal_timeout` may be too long for a retry to save the lease.
-    async fn send(&self, request: Request, patience: Duration) -> Result<Reply, LockError> {
+    async fn send(&self, request: Request, attempt_timeout: Duration) -> Result<Reply, LockError> {
         let reply = async {
             match &self.access {
                 Access::Member(coordinator) => Ok(coordinator.node().propose(request).await?),
@@ -218,7 +224,7 @@ impl Claim {
                 }
             }
         };
-        timeout(patience, reply).await.unwrap_or(Err(ProposeError::TimedOut.into()))
+        timeout(attempt_timeout, reply).await.unwrap_or(Err(ProposeError::TimedOut.into()))
     }
 
     fn interval(&self) -> Duration {
@@ -233,12 +239,12 @@ impl Claim {
 }
 
 /// What may remain in the table.
-enum Left {
+enum Remains {
     Claim,
     Nothing,
 }
 
-fn may_pass(error: &LockError) -> bool {
+fn is_retryable(error: &LockError) -> bool {
     match error {
         LockError::Propose(error) => is_transient(error),
         LockError::Client(error) => error.is_transient(),

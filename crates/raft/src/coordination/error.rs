@@ -1,3 +1,5 @@
+//! The errors of locks and elections.
+
 use std::time::Duration;
 
 use quorate_core::Outcome;

@@ -1,3 +1,5 @@
+//! The holder's handle of a lock. The task in `claim` does the renewing and the releasing.
+
 use quorate_driver::simulation;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;

@@ -44,7 +44,9 @@ async fn follow_table(node: &Node<LockTable>, published: &watch::Sender<Progress
     let progress = |status: &Status| (status.applied, status.role == RoleKind::Leader);
     let mut ticked_term = 0;
     loop {
-        let seen @ (_, is_leader) = progress(&node.status());
+        let status = node.status();
+        let seen = progress(&status);
+        let is_leader = status.role == RoleKind::Leader;
         let (count, until_expiry) = match node.local(|table| (table.handovers(), table.until_expiry())).await
         {
             Ok(state) => state,
@@ -57,11 +59,11 @@ async fn follow_table(node: &Node<LockTable>, published: &watch::Sender<Progress
         published.send_if_modified(|it| replace(&mut it.handovers, count) != count);
         let term = node.status().term;
         let changed = node.wait(|status| progress(status) != seen);
-        let changed = match until_expiry.filter(|_| is_leader) {
+        let changed = match until_expiry {
             // A new leader ticks at once, because it may not last until the next tick.
-            Some(_) if term != ticked_term => timeout(Duration::ZERO, changed).await,
-            Some(pause) => timeout(pause.min(TICK_INTERVAL_MAX), changed).await,
-            None => Ok(changed.await),
+            Some(_) if is_leader && term != ticked_term => timeout(Duration::ZERO, changed).await,
+            Some(pause) if is_leader => timeout(pause.min(TICK_INTERVAL_MAX), changed).await,
+            _ => Ok(changed.await),
         };
         match changed {
             Ok(Ok(_)) => {}

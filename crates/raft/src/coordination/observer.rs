@@ -1,3 +1,5 @@
+//! Follows the holder of a lock, from a member or from a client.
+
 use quorate_driver::simulation;
 use tokio::time::sleep;
 
@@ -61,8 +63,9 @@ impl Observer {
         let mut progress = coordinator.0.progress.clone();
         loop {
             let problem = progress.borrow_and_update().problem.clone();
-            if let Some(problem) = problem.filter(|_| node.status().leader.is_none()) {
-                return Err(problem.into());
+            match problem {
+                Some(problem) if node.status().leader.is_none() => return Err(problem.into()),
+                _ => {}
             }
             let name = self.name.clone();
             let find = move |table: &LockTable| table.holder(&name);

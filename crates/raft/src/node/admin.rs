@@ -220,22 +220,23 @@ impl AnyNode {
     pub(crate) async fn leave(&self) -> Result<(), AdminError> {
         let seeding = self.seeding.as_ref();
         let was_leaving = seeding.is_some_and(|seeding| seeding.set_leaving(true));
-        let result = match self.hand_over().await {
+        let result = match self.remove_self().await {
             Err(
                 AdminError::UnknownMember(_) | AdminError::Misconfigured(Misconfiguration::NotMember { .. }),
             ) => Ok(()),
             result => result.map(drop),
         };
-        if let Some(seeding) =
-            seeding.filter(|_| result.as_ref().is_err_and(|error| error.outcome() == Outcome::NotDone))
-        {
+        // A node that was certainly not removed goes on as before.
+        let is_not_done = result.as_ref().is_err_and(|error| error.outcome() == Outcome::NotDone);
+        if let (true, Some(seeding)) = (is_not_done, seeding) {
             seeding.set_leaving(was_leaving);
         }
         result
     }
 
-    async fn hand_over(&self) -> Result<Members, AdminError> {
-        let change = Change::new().remove(self.id());
+    /// Removes this node. With an autopilot, the same change gives its vote to the learner with the least lag.
+    async fn remove_self(&self) -> Result<Members, AdminError> {
+        let mut change = Change::new().remove(self.id());
         if !self.seeding.as_ref().is_some_and(|seeding| seeding.has_autopilot) || !self.status().voter {
             return self.change_members(change).await;
         }
@@ -244,8 +245,10 @@ impl AnyNode {
             .nodes
             .iter()
             .filter(|it| it.role == MemberRole::Learner && !it.changing && it.id != self.id());
-        let heir = learners.filter_map(|learner| Some((learner.lag?, learner.id))).min();
-        let change = heir.into_iter().fold(change, |change, (_, heir)| change.add_voter(heir, ""));
+        let least_behind = learners.filter_map(|learner| Some((learner.lag?, learner.id))).min();
+        if let Some((_, learner)) = least_behind {
+            change = change.add_voter(learner, "");
+        }
         self.change_members(change.if_version(members.version)).await
     }
 

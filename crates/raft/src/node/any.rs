@@ -3,19 +3,21 @@
 //! Generic code is compiled again for each state machine type, in the user's crate. So [`Node`](super::Node) only converts
 //! commands, responses and reads, and leaves the work to [`AnyNode`], which is compiled once.
 
-use std::panic::AssertUnwindSafe;
-use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex};
+#[cfg(feature = "typed")]
+use std::sync::{Weak, atomic::AtomicBool};
 use std::time::Duration;
 
 use quorate_core::{NodeId, Schema};
 use quorate_driver::handle::Observer;
 use quorate_driver::{Driver, simulation};
+#[cfg(feature = "typed")]
 use quorate_transport::Transport;
 use tokio::sync::watch;
 
 use super::driver::seed::Seeding;
-use super::driver::{Findings, Gauge, Quota, RaftHost};
+use super::driver::{Findings, Quota, RaftHost, ReadLimit};
+#[cfg(feature = "typed")]
 use super::feed::buffer::Buffer;
 use super::read_clock::ReadClock;
 use super::sessions::Sessions;
@@ -35,7 +37,8 @@ pub(crate) struct AnyNode {
     pub(super) service: std::sync::OnceLock<String>,
     pub(super) published: Observer<Status, Event>,
     pub(super) token: Arc<Mutex<ReadToken>>,
-    #[cfg_attr(not(feature = "typed"), allow(dead_code))]
+    /// Whether the node has been ready since it started.
+    #[cfg(feature = "typed")]
     pub(super) was_ready: Arc<AtomicBool>,
     pub(super) command_bytes_max: usize,
     pub(super) proposal_timeout: Duration,
@@ -46,14 +49,14 @@ pub(crate) struct AnyNode {
     pub(super) term_at_start: Option<crate::types::entry::Term>,
     pub(super) sessions: Sessions,
     pub(super) quota: Arc<Quota>,
-    pub(super) reads: Gauge,
+    pub(super) reads: ReadLimit,
     pub(super) read_clock: ReadClock,
     pub(super) findings: Arc<Findings>,
-    #[cfg_attr(not(feature = "typed"), allow(dead_code))]
+    #[cfg(feature = "typed")]
     pub(super) feed: Arc<Buffer>,
     /// The transport and the group, for a server. Weak, so that a stopped node releases the transport.
-    #[cfg_attr(not(feature = "typed"), allow(dead_code))]
-    pub(super) endpoint: AssertUnwindSafe<Option<(Weak<dyn Transport>, u64)>>,
+    #[cfg(feature = "typed")]
+    pub(super) endpoint: std::panic::AssertUnwindSafe<Option<(Weak<dyn Transport>, u64)>>,
     pub(super) _claim: StorageClaim,
 }
 

@@ -1,5 +1,13 @@
 //! Connects the engine to the links, the storage and the state machine, on `quorate-driver`'s event loop. It
 //! makes no protocol decisions.
+//!
+//! | Runs | Where | Module |
+//! |---|---|---|
+//! | the engine | the event loop, which must not block | this one |
+//! | writes, syncs and reads of the log | the storage's thread | `disk` |
+//! | applies, reads, snapshots and restores | the state machine's task | `applier` |
+//! | the storage's health check and scrub | a task of its own | `monitor` |
+//! | discovery and the autopilot | a task of its own | `seed` |
 
 mod applier;
 mod disk;
@@ -16,7 +24,6 @@ mod watchdog;
 mod work;
 
 use std::collections::VecDeque;
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
@@ -34,7 +41,7 @@ use self::observer::Observer;
 use self::seed::SeedRequest;
 pub(crate) use self::upgrade::Findings;
 use self::work::{AdminReply, Job, Replies, Waiting};
-pub(crate) use self::work::{Gauge, Pending, Quota, ReadJob, Reply, Request};
+pub(crate) use self::work::{Pending, Quota, ReadJob, ReadLimit, Reply, Request};
 use crate::engine::io::{Committed, ProposalId, ReadId};
 use crate::engine::status::Availability;
 use crate::engine::tasks::{HealStep, SnapshotTask, Task};
@@ -62,7 +69,8 @@ pub(crate) struct RaftHost {
     jobs: queue::Sender<Job>,
     proposals: Waiting<Reply>,
     quota: Arc<Quota>,
-    feed: Closing,
+    feed: FeedGuard,
+    /// The reads that the engine has yet to confirm, with their deadlines.
     reads: Waiting<(ReadJob, Time)>,
     /// `None` stands for the leadership transfer before a shutdown.
     admin: Waiting<Option<AdminReply>>,
@@ -70,10 +78,12 @@ pub(crate) struct RaftHost {
     snapshots: Snapshots,
     proposal_timeout: Duration,
     read_timeout: Duration,
-    /// When to ask the links for duplicate node IDs again, and how often.
-    duplicates_poll: (Time, Duration),
+    /// When to ask the links for duplicate node IDs again.
+    next_duplicates_poll: Time,
+    duplicates_poll_interval: Duration,
     /// When to read the wall clock again.
     next_clock: Time,
+    /// In a simulation, the wall clock at the start.
     start_time: Option<SystemTime>,
 }
 
@@ -82,8 +92,10 @@ pub(crate) struct Running {
     pub(crate) driver: Driver<RaftHost>,
     pub(crate) published: handle::Observer<Status, Event>,
     pub(crate) token: Arc<Mutex<ReadToken>>,
-    pub(crate) was_ready: Arc<AtomicBool>,
+    #[cfg(feature = "typed")]
+    pub(crate) was_ready: Arc<std::sync::atomic::AtomicBool>,
     pub(crate) quota: Arc<Quota>,
+    #[cfg(feature = "typed")]
     pub(crate) feed: Arc<Buffer>,
     pub(crate) findings: Arc<Findings>,
 }
@@ -107,7 +119,9 @@ pub(crate) fn start(
     let snapshots = core.attach_any(&mut applier, storage.as_ref())?;
     let healer = check.as_ref().and_then(HealthCheck::healer);
     core.run_in_node(&mut applier, healer.is_some());
-    links.transport_links().map_or(Ok(()), |links| core.bind_cluster(&**links.transport()))?;
+    if let Some(links) = links.transport_links() {
+        core.bind_cluster(&**links.transport())?;
+    }
     if let Some(damage) = damage {
         core.handle(Time::ZERO, damage.into());
     }
@@ -120,6 +134,7 @@ pub(crate) fn start(
     let observer = Observer::new(config, core.status(), core.read_token());
     let published = observer.publisher.observer();
     let token = Arc::clone(&observer.token);
+    #[cfg(feature = "typed")]
     let was_ready = Arc::clone(&observer.was_ready);
     let (jobs, queue) = queue::queue();
     let quota = Arc::new(Quota::new(config));
@@ -157,14 +172,15 @@ pub(crate) fn start(
         jobs,
         proposals: Waiting::new(),
         quota: Arc::clone(&quota),
-        feed: Closing(Arc::clone(&feed)),
+        feed: FeedGuard(Arc::clone(&feed)),
         reads: Waiting::new(),
         admin: Waiting::new(),
         observer,
         snapshots: snapshots.clone(),
         proposal_timeout: config.proposal_timeout,
         read_timeout: config.read_timeout,
-        duplicates_poll: (Time::ZERO, config.election_timeout_min),
+        next_duplicates_poll: Time::ZERO,
+        duplicates_poll_interval: config.election_timeout_min,
         next_clock: Time::ZERO,
         start_time: config.start_time,
     };
@@ -174,8 +190,10 @@ pub(crate) fn start(
         driver: builder.start(core, host, disk),
         published,
         token,
+        #[cfg(feature = "typed")]
         was_ready,
         quota,
+        #[cfg(feature = "typed")]
         feed,
         findings,
     })
@@ -199,7 +217,9 @@ impl Host for RaftHost {
         match request {
             Request::Propose(command, reply) => self.propose(command, reply, cx),
             Request::ProposeBatch(batch) => {
-                batch.into_iter().for_each(|(command, reply)| self.propose(command, reply, cx))
+                for (command, reply) in batch {
+                    self.propose(command, reply, cx);
+                }
             }
             Request::Read(level, job) => {
                 let id = ReadId(self.reads.insert((job, cx.now() + self.read_timeout)));
@@ -209,11 +229,12 @@ impl Host for RaftHost {
             Request::Backup(_, job) if cx.core().is_quarantined() => {
                 job(Vec::new(), Err(StopReason::StateMachine("it is quarantined".to_owned())))
             }
-            Request::Local(job) => self.ask(Job::Read(job, cx.now() + self.read_timeout)),
+            Request::Local(job) => self.queue_job(Job::Read(job, cx.now() + self.read_timeout)),
             Request::Admin(mut request, reply) => {
                 if let AdminRequest::Change(change) = &mut request {
                     if let Err(error) = addresses::check_change(&*self.links, cx.core().config(), change) {
-                        return drop(reply.send(Err(error.into())));
+                        let _ = reply.send(Err(error.into()));
+                        return;
                     }
                 }
                 let id = self.admin.insert(Some(reply));
@@ -225,8 +246,8 @@ impl Host for RaftHost {
                 drop(reply.send((cx.core().lineage(), cx.core().has_formed_cluster())))
             }
             #[cfg(feature = "typed")]
-            Request::StampedTerm(reply) => self.ask(Job::StampedTerm(reply)),
-            Request::Backup(history, job) => self.ask(Job::Backup(cx.core().lineage(), history, job)),
+            Request::StampedTerm(reply) => self.queue_job(Job::StampedTerm(reply)),
+            Request::Backup(history, job) => self.queue_job(Job::Backup(cx.core().lineage(), history, job)),
             Request::Seed(SeedRequest::Own(task)) => self.seeding = Some(task),
             Request::Seed(SeedRequest::Overview(reply)) => drop(reply.send(cx.core().overview())),
             Request::Seed(SeedRequest::Form(formation)) => cx.core_mut().form(formation),
@@ -239,8 +260,8 @@ impl Host for RaftHost {
     }
 
     fn output(&mut self, output: EngineOutput, cx: &mut Context<'_, Self>) {
-        // The token must cover this output before the state machine responds to a caller.
-        // A replaced log starts again, but the token does not.
+        // The read token must cover this output before the state machine responds to a caller. A quarantined node's log
+        // may have been replaced by an empty one, and its token must not move back.
         let token = cx.core().read_token();
         if !cx.core().is_quarantined() || token.index > self.observer.published_token.index {
             self.observer.token(token);
@@ -270,16 +291,16 @@ impl Host for RaftHost {
                 cx.submit(DiskJob::Heal(step));
             }
             EngineOutput::Snapshot(SnapshotTask(Task::KeepState)) => {
-                self.ask(Job::KeepState(cx.core().lineage()))
+                self.queue_job(Job::BackUpContradicted(cx.core().lineage()))
             }
             EngineOutput::Snapshot(SnapshotTask(Task::BackUpState)) => {
-                self.ask(Job::BackUpState(cx.core().lineage()))
+                self.queue_job(Job::BackUpOverruled(cx.core().lineage()))
             }
-            EngineOutput::Snapshot(SnapshotTask(Task::TryMigration)) => self.ask(Job::TryMigration),
-            EngineOutput::Snapshot(SnapshotTask(Task::NoteDataRead)) => self.ask(Job::NoteDataRead),
+            EngineOutput::Snapshot(SnapshotTask(Task::TryMigration)) => self.queue_job(Job::TryMigration),
+            EngineOutput::Snapshot(SnapshotTask(Task::NoteDataRead)) => self.queue_job(Job::NoteDataRead),
             EngineOutput::Snapshot(task) => cx.submit(DiskJob::Snapshot(task)),
-            EngineOutput::SyncStateMachine => self.ask(Job::Sync),
-            EngineOutput::Digest => self.ask(Job::Digest),
+            EngineOutput::SyncStateMachine => self.queue_job(Job::Sync),
+            EngineOutput::Digest => self.queue_job(Job::Digest),
         }
     }
 
@@ -299,7 +320,8 @@ impl Host for RaftHost {
             self.admin.free_if_empty();
             self.jobs.free_buffer();
             cx.core_mut().free_buffers();
-            return cx.free_buffers();
+            cx.free_buffers();
+            return;
         }
         if status.availability == Availability::Ready {
             cx.defer(engine.deferral_key());
@@ -318,7 +340,9 @@ impl Host for RaftHost {
         match request {
             Request::Propose(_, reply) => reply.send(Err(ProposeError::NotRunning)),
             Request::ProposeBatch(batch) => {
-                batch.into_iter().for_each(|(_, reply)| reply.send(Err(ProposeError::NotRunning)))
+                for (_, reply) in batch {
+                    reply.send(Err(ProposeError::NotRunning));
+                }
             }
             Request::Read(_, job) | Request::Local(job) => job(Err(ReadError::Stopped)),
             Request::Admin(_, reply) => drop(reply.send(Err(AdminError::NotRunning))),
@@ -363,8 +387,10 @@ impl RaftHost {
         match output {
             Output::Send { to, message } => self.links.send(to, message),
             Output::Persist(write) => {
-                let reply = self.disk_acknowledges.then(|| cx.core_mut().take_acknowledgement(write.id));
-                cx.submit(DiskJob::Write(write, reply.flatten().map(Box::new)));
+                // The storage's thread sends the acknowledgement only after its sync, so it still follows the durable write.
+                let acknowledgement =
+                    if self.disk_acknowledges { cx.core_mut().take_acknowledgement(write.id) } else { None };
+                cx.submit(DiskJob::Write(write, acknowledgement.map(Box::new)));
             }
             Output::Load(request) => cx.submit(DiskJob::Load(request)),
             Output::LoadSnapshot { .. } => unreachable!("an attached engine loads snapshots with tasks"),
@@ -372,14 +398,14 @@ impl RaftHost {
                 // The state machine's task publishes its progress, which must not pass the published commit index.
                 self.observer.status(cx.core().status());
                 let replies = self.replies(&batch);
-                self.ask(Job::Apply(batch, replies));
+                self.queue_job(Job::Apply(batch, replies));
             }
             Output::Restore(meta) => {
                 let (reply, snapshot) = oneshot::channel();
                 cx.submit(DiskJob::Restore(meta, reply));
-                self.ask(Job::Restore(snapshot));
+                self.queue_job(Job::Restore(snapshot));
             }
-            Output::TakeSnapshot { .. } => self.ask(Job::TakeSnapshot),
+            Output::TakeSnapshot { .. } => self.queue_job(Job::TakeSnapshot),
             Output::ProposalFailed { id, error } => {
                 #[cfg(feature = "metrics")]
                 self.observer.metrics.proposals_failed.increment(1);
@@ -389,7 +415,7 @@ impl RaftHost {
             }
             Output::ReadReady { id } => {
                 if let Some((job, deadline)) = self.reads.remove(id.0) {
-                    self.ask(Job::Read(job, deadline));
+                    self.queue_job(Job::Read(job, deadline));
                 }
             }
             Output::ReadFailed { id, error } => {
@@ -399,8 +425,8 @@ impl RaftHost {
             }
             Output::Event(event) => {
                 match event {
-                    Event::Damaged { .. } => self.ask(Job::RewriteSessions),
-                    Event::Quarantined { .. } => self.ask(Job::DropEvents),
+                    Event::Damaged { .. } => self.queue_job(Job::RewriteSessions),
+                    Event::Quarantined { .. } => self.queue_job(Job::DropEvents),
                     _ => {}
                 }
                 self.observer.event(event);
@@ -410,11 +436,12 @@ impl RaftHost {
 
     /// Ends the calls that the engine has forgotten.
     fn fail_calls(&mut self, cx: &mut Context<'_, Self>) {
-        self.proposals
-            .remove_all()
-            .into_iter()
-            .for_each(|reply| self.quota.fail(reply, ProposeError::Overtaken));
-        self.reads.remove_all().into_iter().for_each(|(job, _)| job(Err(ReadError::Quarantined)));
+        for reply in self.proposals.remove_all() {
+            self.quota.fail(reply, ProposeError::Overtaken);
+        }
+        for (job, _) in self.reads.remove_all() {
+            job(Err(ReadError::Quarantined));
+        }
         for reply in self.admin.remove_all() {
             match reply {
                 Some(reply) => drop(reply.send(Err(AdminError::TimedOut))),
@@ -424,15 +451,15 @@ impl RaftHost {
     }
 
     fn poll_duplicates(&mut self, cx: &mut Context<'_, Self>) {
-        if self.duplicates_poll.0 <= cx.now() {
-            self.duplicates_poll.0 = cx.now() + self.duplicates_poll.1;
-            self.links
-                .duplicate_nodes()
-                .into_iter()
-                .for_each(|node| cx.handle(EngineInput::DuplicateNode(node)));
+        if self.next_duplicates_poll <= cx.now() {
+            self.next_duplicates_poll = cx.now() + self.duplicates_poll_interval;
+            for node in self.links.duplicate_nodes() {
+                cx.handle(EngineInput::DuplicateNode(node));
+            }
         }
     }
 
+    /// Takes the callers that wait on this node for the commands of a batch.
     fn replies(&mut self, batch: &[Committed]) -> Replies {
         if batch.iter().all(|entry| entry.proposal.is_none()) {
             return Vec::new();
@@ -445,15 +472,15 @@ impl RaftHost {
 
     /// Queues a job for the state machine. If its task has ended, the node is already stopping, and dropping
     /// the job wakes its callers.
-    fn ask(&self, job: Job) {
+    fn queue_job(&self, job: Job) {
         self.jobs.send(job);
     }
 }
 
 /// Ends the change feed after the last apply, or when the driver gives up waiting for that.
-struct Closing(Arc<Buffer>);
+struct FeedGuard(Arc<Buffer>);
 
-impl Drop for Closing {
+impl Drop for FeedGuard {
     fn drop(&mut self) {
         self.0.close();
     }

@@ -95,10 +95,10 @@ impl Handle for AnyNode {
                 self.findings.lock().migration_failure
             )));
         }
-        if let Some(doubt) = self
-            .doubt()
-            .filter(|_| !matches!(status.availability, Availability::Quarantined | Availability::DiskStalled))
-        {
+        // A fault of this node's own disk says more than what its search for the cluster has found.
+        let has_own_fault =
+            matches!(status.availability, Availability::Quarantined | Availability::DiskStalled);
+        if let (false, Some(doubt)) = (has_own_fault, self.doubt()) {
             return Err(Unhealthy::new(doubt.to_string()));
         }
         Err(Unhealthy::new(match status.availability {
@@ -120,9 +120,7 @@ impl Handle for AnyNode {
                 "the leader does not answer this node in time; check the connections between them"
             }
             Availability::NoLeader => "no leader is known; check that a majority is reachable",
-            Availability::CatchingUp => {
-                "this node is catching up with the log, tries its migration, or waits for a comparison of its state or for its vote on a new disk"
-            }
+            Availability::CatchingUp => return Err(catching_up(&status)),
             Availability::NotMember => "this node is not a member; add it with a membership change",
         }))
     }
@@ -145,4 +143,21 @@ impl Replicated for AnyNode {
             Err(error) => Err(UnsafeToStop::new(error.to_string())),
         }
     }
+}
+
+/// Describes [`Availability::CatchingUp`] as precisely as the status allows.
+fn catching_up(status: &Status) -> Unhealthy {
+    let Status { applied, commit, .. } = *status;
+    if status.last.index == 0 {
+        return Unhealthy::new("this node is catching up with the log, and has not received any entry yet");
+    }
+    if applied < commit {
+        return Unhealthy::new(format!(
+            "this node is catching up with the log: it has applied {applied} of {commit} committed entries"
+        ));
+    }
+    Unhealthy::new(format!(
+        "this node is catching up: it has applied the log up to entry {applied}, and waits for later entries, for the trial \
+         of its migration, for a comparison of its state or for its vote on a new disk"
+    ))
 }

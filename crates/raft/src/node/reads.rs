@@ -208,11 +208,11 @@ impl AnyNode {
             return self.read_once(level, read).await;
         }
         let first = read.clone();
-        let unless_timed = move |state: &dyn Any, context: &QueryContext| {
+        let unless_time_is_used = move |state: &dyn Any, context: &QueryContext| {
             let seen = first(state, context);
             (!context.is_time_used()).then_some(seen)
         };
-        if let Some(seen) = self.read_once(level, unless_timed).await? {
+        if let Some(seen) = self.read_once(level, unless_time_is_used).await? {
             return Ok(seen);
         }
         // Boxed, to keep the future of the other reads small.
@@ -220,6 +220,7 @@ impl AnyNode {
         self.read_once(level, read).await
     }
 
+    /// Sends the read at once, and returns a future of its result.
     fn read_once<R: Send + 'static, F: FnOnce(&dyn Any, &QueryContext) -> R + Send + 'static>(
         &self,
         level: Option<ReadLevel>,
@@ -257,7 +258,7 @@ impl AnyNode {
 }
 
 /// The result of a read's closure, or its panic, or why it did not run.
-type Seen<R> = Result<std::thread::Result<R>, ReadError>;
+type ReadResult<R> = Result<std::thread::Result<R>, ReadError>;
 
 /// The state machine behind the argument of a read.
 pub(crate) fn downcast<S: StateMachine>(state: &dyn Any) -> &S {
@@ -274,11 +275,11 @@ fn discard(read: Box<dyn Send>) {
 }
 
 /// If the caller is gone, the result is dropped here. A panic in its destructor must not stop the node.
-fn deliver<R>(sender: oneshot::Sender<Seen<R>>, seen: Seen<R>) {
+fn deliver<R>(sender: oneshot::Sender<ReadResult<R>>, seen: ReadResult<R>) {
     let _ = catch_unwind(AssertUnwindSafe(|| drop(sender.send(seen))));
 }
 
-async fn receive<R>(answer: Result<oneshot::Receiver<Seen<R>>, ReadError>) -> Result<R, ReadError> {
+async fn receive<R>(answer: Result<oneshot::Receiver<ReadResult<R>>, ReadError>) -> Result<R, ReadError> {
     match answer?.await {
         Ok(Ok(Ok(seen))) => Ok(seen),
         Ok(Ok(Err(panic))) => resume_unwind(panic),

@@ -80,7 +80,8 @@ fn recover(
     restart_alone(&mut storage, recovered, node, new_name, Vec::new())
 }
 
-/// `entries` replace the end of the log.
+/// Appends a configuration whose only voter is `node`, in a new term and a new cluster instance. The old members refuse
+/// another instance's messages, so the two histories cannot mix. `entries` replace the end of the log.
 fn restart_alone(
     storage: &mut dyn Storage,
     recovered: Recovered,
@@ -113,12 +114,11 @@ fn restart_alone(
 
     // A node that is still catching up belongs to a newer instance than its last configuration names.
     let lineage = old.predecessors.iter().copied().chain(old.instance).chain(joined).collect();
-    let address = old
-        .members
-        .get(node)
-        .filter(|_| new_name.is_none())
-        .map(|member| member.address.clone())
-        .unwrap_or_default();
+    // A clone runs beside the original, so it does not inherit the address.
+    let address = match old.members.get(node) {
+        Some(member) if new_name.is_none() => member.address.clone(),
+        _ => String::new(),
+    };
     let owner = Identity { node, name: new_name.or(name), program, ..Identity::default() };
     let (hard, membership) = new_cluster(owner, address, recovered.store, id, lineage, old.revision)?;
     let truncate_from = entries.first().map(|entry| entry.id.index);

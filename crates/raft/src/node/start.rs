@@ -12,7 +12,7 @@ use quorate_transport::Transport;
 use tokio::task::spawn_blocking;
 
 use super::driver::seed::{self, Seeding};
-use super::driver::{self, Gauge, Opened, Running};
+use super::driver::{self, Opened, ReadLimit};
 use super::links::{Links, TransportGroups, addresses};
 use super::read_clock::ReadClock;
 use super::sessions::Sessions;
@@ -152,7 +152,10 @@ async fn run(
     config.quarantine |= storage.check.as_ref().and_then(HealthCheck::healer).is_some();
     let snapshot = recovered.snapshot.as_ref().map_or(0, |snapshot| snapshot.last.index);
     if recovered.latest_membership().is_none() && storage.damage.is_none() {
-        repeated.map_or_else(|| addresses::check_config(links.as_ref(), &config), Err)?;
+        if let Some(error) = repeated {
+            return Err(error.into());
+        }
+        addresses::check_config(links.as_ref(), &config)?;
         if let Some(links) = &seed_links {
             seed::check_dial(&config, links)?;
         }
@@ -167,11 +170,12 @@ async fn run(
     let uses_time = applier.uses_time();
     let schema = applier.state.facts.schema;
     let has_codec = applier.state.facts.has_response_codec;
+    #[cfg(feature = "typed")]
     let endpoint = links.transport_links().map(|links| (Arc::downgrade(links.transport()), config.group));
-    let Running { driver, published, token, was_ready, quota, feed, findings } =
-        driver::start(&config, core, storage, applier, links)?;
-    let driver = Arc::new(driver);
+    let running = driver::start(&config, core, storage, applier, links)?;
+    let driver = Arc::new(running.driver);
     let seeding = seed_links.and_then(|links| Seeding::start(&config, Arc::clone(&driver), &links));
+    // Session IDs must differ between nodes, and between the starts of one node.
     let mut prefix = Fingerprint::default();
     (config.node, draws.boot, draws.seed).hash(&mut prefix);
     let node = Arc::new(AnyNode {
@@ -179,9 +183,10 @@ async fn run(
         driver,
         seeding,
         service: Default::default(),
-        published,
-        token,
-        was_ready,
+        published: running.published,
+        token: running.token,
+        #[cfg(feature = "typed")]
+        was_ready: running.was_ready,
         command_bytes_max: config.command_bytes_max,
         proposal_timeout: config.proposal_timeout,
         change_timeout: config.change_timeout,
@@ -196,14 +201,17 @@ async fn run(
             timeout: config.session_timeout,
             max: config.sessions_max as u64,
         },
-        quota,
-        reads: Gauge::new(config.reads_max),
+        quota: running.quota,
+        reads: ReadLimit::new(config.reads_max),
         read_clock: ReadClock::new(config.heartbeat_interval),
-        findings,
-        feed,
+        findings: running.findings,
+        #[cfg(feature = "typed")]
+        feed: running.feed,
+        #[cfg(feature = "typed")]
         endpoint: AssertUnwindSafe(endpoint),
         _claim: claim,
     });
+    // The caller must not see the initial state in place of the stored snapshot.
     node.wait(|status| status.applied >= snapshot || status.availability == Availability::Quarantined)
         .await
         .map_err(StopReason::into_start_error)?;
@@ -263,7 +271,10 @@ async fn recover(storage: Box<dyn Storage>) -> Result<(Opened, Recovered), Start
 fn last_own_term(recovered: &Recovered) -> Option<crate::types::entry::Term> {
     let latest = Configuration::from_membership(recovered.latest_membership()?).ok()?;
     let is_untouched = latest.changes.is_empty() && latest.version == recovered.last;
-    (!is_untouched).then(|| recovered.terms.last().map_or(recovered.before_first.term, |run| run.term))
+    if is_untouched {
+        return None;
+    }
+    Some(recovered.terms.last().map_or(recovered.before_first.term, |run| run.term))
 }
 
 /// A corrupt log that heals yields an empty state, with the identity that it has recorded.

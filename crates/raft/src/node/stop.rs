@@ -1,3 +1,5 @@
+//! Why a node stops, and how a panic in the application's code becomes such a reason.
+
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -65,6 +67,7 @@ impl StopReason {
     }
 }
 
+/// Runs the state machine's code, and turns its error or panic into a reason to stop.
 pub(crate) fn guarded<R>(work: impl FnOnce() -> Result<R, ApplyError>) -> Result<R, StopReason> {
     match catch_unwind(AssertUnwindSafe(work)) {
         Ok(result) => result.map_err(StopReason::from),

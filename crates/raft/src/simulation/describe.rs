@@ -22,8 +22,10 @@ pub fn describe_message(message: &Incoming) -> Option<String> {
 
 /// Describes the answer to a client's call in one line. `None` for any other answer.
 pub fn describe_answer(answer: &Incoming) -> Option<String> {
-    let is_ours = matches!(answer.protocol, CLIENT_PROTOCOL | FEED_PROTOCOL);
-    is_ours.then(|| client::describe(answer.body.clone(), true).ok())?
+    match answer.protocol {
+        CLIENT_PROTOCOL | FEED_PROTOCOL => client::describe(answer.body.clone(), true).ok(),
+        _ => None,
+    }
 }
 
 fn payload(payload: &Payload) -> String {

@@ -1,4 +1,4 @@
-//! Storage that is in use has one owner.
+//! Gives a storage one user at a time, so that a second node or a recovery cannot write beside a running node.
 
 use std::fmt;
 use std::panic::{RefUnwindSafe, UnwindSafe};

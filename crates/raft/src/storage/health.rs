@@ -1,3 +1,5 @@
+//! The periodic check of a storage, and the reports of corruption that pass from a storage to the engine.
+
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,7 +61,8 @@ pub(crate) struct Findings {
     pub(crate) skipped: Option<String>,
 }
 
-#[cfg_attr(not(any(feature = "driver", feature = "wal")), allow(dead_code))]
+/// The time between two calls of [`Maintenance::tick`].
+#[cfg(any(feature = "driver", feature = "wal"))]
 pub(crate) const TICK: Duration = Duration::from_millis(250);
 
 impl HealthCheck {
@@ -106,7 +109,7 @@ pub(crate) enum Damage {
     Snapshot(Index, String),
     /// The state machine is corrupt, and ignores all work until a restore.
     State(String),
-    /// The log still works but would not open again, or that is over.
+    /// The log still works but would not open again. `None` means that the corrupt part is gone.
     Log(Option<String>),
     /// The log can retire a corrupt segment once the entries so far are discarded.
     SegmentAbandoned,

@@ -1,3 +1,13 @@
+//! `Log`, the storage on a write-ahead log. This file has its public methods.
+//!
+//! | Concern | Module |
+//! |---|---|
+//! | applying a `Write` | `writes` |
+//! | the file of a group's snapshot, and those of its parts | `snapshots`, `files` |
+//! | reading a group's state at a start | `recovery`, `restored` |
+//! | what the groups of one log share | `shared` |
+//! | finding and replacing a corrupt log | `maintenance`, `healer`, `identities` |
+
 mod backups;
 mod errors;
 mod files;
@@ -7,6 +17,8 @@ mod maintenance;
 mod recovery;
 mod restored;
 mod shared;
+mod snapshots;
+mod writes;
 
 use std::fmt;
 use std::path::Path;
@@ -19,20 +31,16 @@ use self::errors::{damaged, failed, opening, reading};
 use self::files::{Files, root_cause};
 use self::healer::Healer;
 use self::shared::{Device, Shared, lock};
+use self::writes::Limits;
 use super::claim::Token;
-use super::layout::{
-    ENTRY_HEAD_BYTES, decode_entry, decode_snapshot, decode_state, encode_entry, encode_snapshot,
-    encode_state,
-};
+use super::layout::{decode_entry, decode_state, encode_state};
 use super::outline::Outline;
-use super::streams::{IN_FILES, Manifest, is_marker};
 use super::{
     HardState, HealthCheck, Recovered, Snapshot, SnapshotFiles, SnapshotMeta, Storage, StorageClaim,
     StorageError, Write,
 };
-use crate::types::entry::{Entry, EntryId, EntryPayload, Index};
+use crate::types::entry::{Entry, EntryId, Index};
 use crate::types::identity::Identity;
-use crate::types::membership::Configuration;
 
 /// Durable [`Storage`] on a write-ahead log, with one `quorate_wal::Log` stream for each Raft group.
 ///
@@ -61,32 +69,12 @@ pub struct Log<D: Disk = Directory> {
     hard: HardState,
     outline: Outline,
     snapshot: Option<SnapshotMeta>,
-    read: Option<Snapshot>,
+    /// The contents of the snapshot's file, once it has been read.
+    cached_snapshot: Option<Snapshot>,
     /// Whether the WAL's buffer may hold writes of this group.
     has_staged: bool,
+    /// The first error, which all later calls return.
     failure: Option<StorageError>,
-}
-
-/// Size limits derived from the WAL's config.
-#[derive(Clone, Copy)]
-struct Limits {
-    /// The largest payload of an entry.
-    entry_bytes_max: usize,
-    /// The most bytes to buffer before writing.
-    stage_bytes_max: usize,
-    /// The most bytes to leave in the buffer. The rest must fit the states and removals of any group's next call.
-    deferred_bytes_max: usize,
-}
-
-impl Limits {
-    fn of(config: &quorate_wal::Config) -> Self {
-        let reserved = config.state_bytes_max.saturating_add(RECORD_OVERHEAD_BYTES).saturating_mul(4);
-        Self {
-            deferred_bytes_max: config.stage_bytes_max.saturating_sub(reserved).min(STAGE_BYTES_MAX),
-            entry_bytes_max: config.record_bytes_max.saturating_sub(ENTRY_HEAD_BYTES),
-            stage_bytes_max: config.stage_bytes_max.min(STAGE_BYTES_MAX),
-        }
-    }
 }
 
 impl Log {
@@ -185,7 +173,7 @@ impl<D: Disk> Log<D> {
         let limits = Limits::of(&config);
         let concurrent = disk.concurrent();
         let wal = quorate_wal::Log::with_disk(disk, config).map_err(opening)?;
-        Ok(Self::on(Arc::new(Shared::new(Device::new(Ok(wal), None), concurrent)), limits, 0))
+        Ok(Self::for_group(Arc::new(Shared::new(Device::new(Ok(wal), None), concurrent)), limits, 0))
     }
 
     /// [`Log::open_healing`] on any [`Disk`].
@@ -201,7 +189,7 @@ impl<D: Disk> Log<D> {
             Err(error) if error.is_corruption() && healer.salvage_identities()? => Err(error),
             wal => Ok(wal?),
         };
-        Ok(Self::on(Arc::new(Shared::new(Device::new(wal, Some(healer)), concurrent)), limits, 0))
+        Ok(Self::for_group(Arc::new(Shared::new(Device::new(wal, Some(healer)), concurrent)), limits, 0))
     }
 
     /// Lets the log's files follow its size. A small log then takes about 30 MiB of disk instead of 256 MiB.
@@ -221,7 +209,7 @@ impl<D: Disk> Log<D> {
     ///
     /// The groups' nodes share one writer thread, and each sync makes all their writes durable.
     pub fn group(&self, group: u64) -> Self {
-        Self::on(Arc::clone(&self.shared), self.limits, group)
+        Self::for_group(Arc::clone(&self.shared), self.limits, group)
     }
 
     /// An ID for the node that runs on this log, which needs no configuration: the one that the log records, or else one
@@ -280,19 +268,21 @@ impl<D: Disk> Log<D> {
         if let Err(_corruption) = &*lock(&self.shared.device.wal) {
             return self.shared.device.record(group, None);
         }
-        log.guarded(|log, wal| {
+        log.with_wal(|log, wal| {
             // The hard state goes last: a snapshot without it would look like a store that never voted.
             let files = log.files();
-            log.snapshot_names(wal)?
-                .iter()
-                .try_for_each(|(_, name)| wal.remove_sealed(name).map(drop).map_err(failed))?;
-            files.list()?.iter().try_for_each(|name| files.remove(name))?;
+            for (_, name) in log.snapshot_names(wal)? {
+                wal.remove_sealed(&name).map_err(failed)?;
+            }
+            for name in files.list()? {
+                files.remove(&name)?;
+            }
             wal.remove_stream(log.stream()).and_then(|()| wal.commit()).map_err(failed)?;
             log.shared.device.record(group, None)
         })
     }
 
-    fn on(shared: Arc<Shared<D>>, limits: Limits, group: u64) -> Self {
+    fn for_group(shared: Arc<Shared<D>>, limits: Limits, group: u64) -> Self {
         Self {
             shared,
             token: None,
@@ -301,7 +291,7 @@ impl<D: Disk> Log<D> {
             hard: HardState::default(),
             outline: Outline::new(EntryId::ZERO),
             snapshot: None,
-            read: None,
+            cached_snapshot: None,
             has_staged: false,
             failure: None,
         }
@@ -315,8 +305,8 @@ impl<D: Disk> Log<D> {
         Files::new(&self.shared.device.files, self.group)
     }
 
-    /// Runs an operation, and returns its error from all later ones.
-    fn guarded<R>(
+    /// Runs an operation under the WAL's lock. Its failure is final: all later operations return the same error.
+    fn with_wal<R>(
         &mut self,
         work: impl FnOnce(&mut Self, &mut quorate_wal::Log<D>) -> Result<R, StorageError>,
     ) -> Result<R, StorageError> {
@@ -329,153 +319,11 @@ impl<D: Disk> Log<D> {
         self.shared.admit(self.group, &self.token)?;
         let wal = wal.as_mut().map_err(|error| error.clone())?;
         let result = work(self, wal).map_err(|error| root_cause(&wal.sealed(), error));
-        self.failure = result.as_ref().err().inspect(|error| device.note(error)).cloned();
+        if let Err(error) = &result {
+            device.note_corruption(error);
+            self.failure = Some(error.clone());
+        }
         result
-    }
-
-    fn take_in(&mut self, wal: &mut quorate_wal::Log<D>, write: &Write) -> Result<(), StorageError> {
-        let stream = self.stream();
-        if let Some(hard) = &write.hard_state {
-            self.shared.device.record(self.group, identities::recorded(hard))?;
-            self.hard = hard.clone();
-            self.put_state(wal)?;
-        }
-        if let Some(snapshot) = &write.snapshot {
-            // The file is durable at once, so what was written before it must be, too.
-            wal.commit().map_err(failed)?;
-            self.put_snapshot(wal, snapshot)?;
-        }
-        if let Some(after) = write.restart_after {
-            self.restart(wal, after)?;
-        }
-        if let Some(first) = write.discard_before {
-            self.outline.discard(first);
-            self.put_state(wal)?;
-            self.drop_discarded(wal)?;
-        }
-        if let Some(from) = write.truncate_from {
-            if from <= self.outline.before_first().index {
-                return Err(StorageError::Failed(format!(
-                    "cannot truncate from entry {from}: entries up to {} are discarded",
-                    self.outline.before_first().index
-                )));
-            }
-            if from <= self.outline.last().index {
-                wal.truncate(stream, from).map_err(failed)?;
-                self.outline.truncate(from);
-            }
-        }
-        let mut may_change_voters = write.snapshot.is_some() || write.truncate_from.is_some();
-        for entry in &write.entries {
-            if !self.outline.accepts(entry.id) {
-                let last = self.outline.last();
-                return Err(StorageError::Failed(format!("entry {} does not follow {last}", entry.id)));
-            }
-            let (head, payload) = encode_entry(entry);
-            // Flush the buffer when a large write would overflow it.
-            let staged = wal.staged_bytes();
-            if staged > 0 && staged + payload.len() + RECORD_OVERHEAD_BYTES > self.limits.stage_bytes_max {
-                wal.write().map_err(failed)?;
-            }
-            wal.append_parts(stream, entry.id.index, &[&head, &payload]).map_err(failed)?;
-            self.outline.append(entry);
-            may_change_voters |= matches!(entry.payload, EntryPayload::Membership(_));
-        }
-        if may_change_voters {
-            self.record_voters()?;
-        }
-        Ok(())
-    }
-
-    fn record_voters(&self) -> Result<(), StorageError> {
-        let Some(healer) = &self.shared.device.healer else { return Ok(()) };
-        let membership = self.outline.membership().or(self.snapshot.as_ref().map(|meta| &meta.membership));
-        let configuration = membership.and_then(|membership| Configuration::from_membership(membership).ok());
-        lock(healer).record_voters(self.group, configuration.unwrap_or_default().voter_addresses())
-    }
-
-    fn put_state(&self, wal: &mut quorate_wal::Log<D>) -> Result<(), StorageError> {
-        let state = encode_state(&self.hard, self.outline.before_first());
-        wal.set_state(self.stream(), &state).map_err(failed)
-    }
-
-    /// Resets the log, and then writes the state, so that the state is never ahead of the log. After a crash
-    /// between the two, recovery takes the position from the snapshot.
-    fn restart(&mut self, wal: &mut quorate_wal::Log<D>, after: EntryId) -> Result<(), StorageError> {
-        wal.reset(self.stream(), after.index + 1).map_err(failed)?;
-        self.outline = Outline::new(after);
-        self.put_state(wal)
-    }
-
-    /// Removes the records that the state marks as discarded.
-    fn drop_discarded(&self, wal: &mut quorate_wal::Log<D>) -> Result<(), StorageError> {
-        let first = self.outline.before_first().index + 1;
-        if wal.range(self.stream()).start < first {
-            wal.remove_prefix(self.stream(), first).map_err(failed)?;
-        }
-        Ok(())
-    }
-
-    fn put_snapshot(
-        &mut self,
-        wal: &mut quorate_wal::Log<D>,
-        snapshot: &Snapshot,
-    ) -> Result<(), StorageError> {
-        wal.write_sealed(&self.name(snapshot.meta.last), &encode_snapshot(snapshot)).map_err(failed)?;
-        let older =
-            self.snapshot.replace(snapshot.meta.clone()).filter(|older| older.last != snapshot.meta.last);
-        if let Some(older) = older {
-            // If this fails, the next recovery removes the file.
-            let _ = wal.remove_sealed(&self.name(older.last));
-        }
-        self.read = None;
-        Ok(())
-    }
-
-    /// The group's snapshots, the newest last.
-    fn snapshot_names(&self, wal: &quorate_wal::Log<D>) -> Result<Vec<(EntryId, String)>, StorageError> {
-        let prefix = format!("snapshot-{}-", self.group);
-        let parse = |name: String| {
-            let (term, index) = name.strip_prefix(&prefix)?.split_once('-')?;
-            let last = EntryId::new(term.parse().ok()?, index.parse().ok()?);
-            (self.name(last) == name).then_some((last, name))
-        };
-        let mut names: Vec<_> = wal.list_sealed().map_err(reading)?.into_iter().filter_map(parse).collect();
-        names.sort_by_key(|(last, _)| (last.index, last.term));
-        Ok(names)
-    }
-
-    fn read_snapshot(
-        &self,
-        wal: &quorate_wal::Log<D>,
-        last: EntryId,
-        name: &str,
-    ) -> Result<Snapshot, StorageError> {
-        let missing = || StorageError::corruption(format!("the snapshot: {name} is missing"));
-        let bytes = wal.read_sealed(name).map_err(reading)?.ok_or_else(missing)?;
-        let snapshot = decode_snapshot(bytes).map_err(|error| damaged("the snapshot", error))?;
-        if snapshot.meta.last != last {
-            return Err(damaged("the snapshot", format!("{name} covers {}", snapshot.meta.last)));
-        }
-        Ok(snapshot)
-    }
-
-    fn whole_snapshot(&mut self, wal: &quorate_wal::Log<D>) -> Result<Option<Snapshot>, StorageError> {
-        if let (None, Some(meta)) = (&self.read, &self.snapshot) {
-            self.read = Some(self.read_snapshot(wal, meta.last, &self.name(meta.last))?);
-        }
-        let Some(Snapshot { meta, .. }) = self.read.clone().filter(|read| is_marker(read, &IN_FILES)) else {
-            return Ok(self.read.clone());
-        };
-        let files = self.files();
-        let missing =
-            || StorageError::corruption(format!("the snapshot: the manifest of {} is missing", meta.last));
-        let data = Manifest::load(&files, meta.last)?.ok_or_else(missing)?.read_all(&files)?;
-        Ok(Some(Snapshot { meta, data }))
-    }
-
-    fn name(&self, last: EntryId) -> String {
-        format!("snapshot-{}-{}-{}", self.group, last.term, last.index)
     }
 }
 
@@ -486,23 +334,23 @@ impl<D: Disk> Storage for Log<D> {
             self.failure.take_if(|failure| failure.is_corruption());
             self.hard = HardState::default();
         }
-        self.guarded(Self::recover_from)
+        self.with_wal(Self::recover_from)
     }
 
     fn write(&mut self, write: &Write) -> Result<(), StorageError> {
-        self.guarded(|log, wal| log.take_in(wal, write).and_then(|()| wal.write().map_err(failed)))
+        self.with_wal(|log, wal| log.apply_write(wal, write).and_then(|()| wal.write().map_err(failed)))
     }
 
     fn stage(&mut self, write: &Write) -> Result<(), StorageError> {
-        self.guarded(|log, wal| {
-            log.take_in(wal, write)?;
+        self.with_wal(|log, wal| {
+            log.apply_write(wal, write)?;
             log.has_staged = wal.staged_bytes() <= log.limits.deferred_bytes_max;
             if log.has_staged { Ok(()) } else { wal.write().map_err(failed) }
         })
     }
 
     fn sync(&mut self) -> Result<(), StorageError> {
-        self.guarded(|log, wal| {
+        self.with_wal(|log, wal| {
             if std::mem::take(&mut log.has_staged) {
                 wal.write().map_err(failed)?;
             }
@@ -517,7 +365,7 @@ impl<D: Disk> Storage for Log<D> {
         if from <= self.outline.before_first().index || from >= to {
             return Ok(Vec::new());
         }
-        self.guarded(|log, wal| {
+        self.with_wal(|log, wal| {
             let records = wal.read(log.stream(), from, to, max_bytes).map_err(reading)?;
             let mut bytes = 0usize;
             let mut entries = Vec::with_capacity(records.len());
@@ -535,7 +383,7 @@ impl<D: Disk> Storage for Log<D> {
 
     fn snapshot(&mut self) -> Result<Option<Snapshot>, StorageError> {
         // A newer snapshot repairs a corrupt one, so that error is not final.
-        self.guarded(|log, wal| match log.whole_snapshot(wal) {
+        self.with_wal(|log, wal| match log.whole_snapshot(wal) {
             Err(error) if !error.is_corruption() => Err(error),
             read => Ok(read),
         })?
@@ -572,8 +420,10 @@ impl<D: Disk> Drop for Log<D> {
             return;
         }
         if let Some(shared) = Arc::get_mut(&mut self.shared) {
-            // The records are durable without the mark.
-            let _ = lock(&shared.device.wal).as_mut().map(quorate_wal::Log::mark);
+            if let Ok(wal) = &mut *lock(&shared.device.wal) {
+                // The records are durable without the mark.
+                let _ = wal.mark();
+            }
         }
     }
 }
@@ -603,7 +453,3 @@ fn default_config() -> quorate_wal::Config {
 
 /// The snapshot limit of [`Log::open`]: above the default `snapshot_bytes_max` plus a header.
 const SNAPSHOT_BYTES_MAX: u64 = 5 << 30;
-/// The most bytes to buffer before writing. Larger writes are no faster.
-const STAGE_BYTES_MAX: usize = 8 << 20;
-/// An upper bound for two WAL headers and the entry's own.
-const RECORD_OVERHEAD_BYTES: usize = 128;

@@ -1,3 +1,5 @@
+//! A storage in memory. It keeps an undo record for each unsynced write, so that a test can simulate a crash.
+
 use std::collections::VecDeque;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -28,6 +30,7 @@ use crate::types::entry::{Entry, EntryId, Index};
 #[derive(Clone)]
 pub struct Memory {
     shared: Arc<Mutex<Shared>>,
+    /// The number of crashes before this handle was made. A later crash makes the handle fail.
     epoch: u64,
     token: Token,
 }
@@ -154,7 +157,7 @@ impl Storage for Memory {
     fn write(&mut self, write: &Write) -> Result<(), StorageError> {
         let mut shared = self.usable()?;
         let mut undo = Undo::default();
-        if let Err(reason) = shared.current.take_in(write, &mut undo) {
+        if let Err(reason) = shared.current.apply_write(write, &mut undo) {
             shared.current.undo(undo);
             let error = StorageError::Failed(reason);
             shared.failure = Some(error.clone());
@@ -202,7 +205,7 @@ impl Storage for Memory {
 }
 
 impl State {
-    fn take_in(&mut self, write: &Write, undo: &mut Undo) -> Result<(), String> {
+    fn apply_write(&mut self, write: &Write, undo: &mut Undo) -> Result<(), String> {
         undo.before_first = self.before_first;
         if let Some(hard_state) = &write.hard_state {
             undo.hard_state = Some(std::mem::replace(&mut self.hard_state, hard_state.clone()));
@@ -243,7 +246,9 @@ impl State {
     fn undo(&mut self, undo: Undo) {
         self.entries.truncate(self.entries.len() - undo.appended);
         self.entries.extend(undo.truncated);
-        undo.discarded.into_iter().rev().for_each(|entry| self.entries.push_front(entry));
+        for entry in undo.discarded.into_iter().rev() {
+            self.entries.push_front(entry);
+        }
         self.before_first = undo.before_first;
         if let Some(snapshot) = undo.snapshot {
             self.snapshot = snapshot;

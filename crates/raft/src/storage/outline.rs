@@ -1,3 +1,5 @@
+//! What a storage knows about its log without reading the entries.
+
 use quorate_core::StoreId;
 
 use super::{HardState, Recovered, SnapshotMeta, TermRun};

@@ -132,7 +132,9 @@ impl Manifest {
         out.put_u32_le(self.stream.len() as u32);
         out.put_slice(self.stream.as_bytes());
         out.put_u32_le(self.ends.len() as u32);
-        self.ends.iter().for_each(|end| out.put_u64_le(*end));
+        for end in &self.ends {
+            out.put_u64_le(*end);
+        }
         files.write(&manifest_name(last), &out)
     }
 

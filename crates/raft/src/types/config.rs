@@ -111,7 +111,7 @@ pub struct Config {
     pub manual_version_commit: bool,
     /// The largest configuration that the messages and the storage can hold.
     pub(crate) configuration_bytes_max: usize,
-    /// The largest command that they can hold.
+    /// The largest command that the messages and the storage can hold.
     pub(crate) entry_bytes_max: usize,
 
     /// The shortest election timeout. Each timeout is random, between this and `election_timeout_max`.
@@ -339,7 +339,8 @@ impl Config {
         mut self,
         members: impl IntoIterator<Item = (N, A)>,
     ) -> Self {
-        (self.addresses, self.repeated) = Default::default();
+        self.addresses.clear();
+        self.repeated = None;
         for (node, address) in members {
             let node = node.into();
             let address = address.to_string().trim().to_owned();

@@ -1,3 +1,5 @@
+//! The entries of the replicated log, and the terms and indexes that identify them.
+
 use std::collections::BTreeMap;
 use std::fmt;
 

@@ -1,3 +1,5 @@
+//! The ID of a client session.
+
 use std::fmt;
 
 use quorate_core::text::pad;

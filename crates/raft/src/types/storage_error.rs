@@ -1,3 +1,5 @@
+//! The errors of a storage, and how corruption is told from other failures.
+
 use std::fmt;
 
 use quorate_core::Outcome;

@@ -1,3 +1,5 @@
+//! Commands and responses that derive serde.
+
 use bytes::Bytes;
 use quorate_core::schema::{Dropped, Shape};
 use quorate_transport::{Bincode, Codec, CodecError, SelfDescribing};

@@ -69,12 +69,23 @@ impl From<&Change> for ChangeSteps {
 
 impl From<ChangeSteps> for Change {
     fn from(steps: ChangeSteps) -> Self {
-        let change = steps.voters.into_iter().fold(Self::new(), |change, node| change.add_voter(node, ""));
-        let change = steps.learners.into_iter().fold(change, |change, node| change.add_learner(node, ""));
-        let change = steps.removed.into_iter().fold(change, Self::remove);
-        let change =
-            steps.addresses.into_iter().fold(change, |change, (node, to)| change.set_address(node, to));
-        steps.version.into_iter().fold(change, Self::if_version)
+        let mut change = Self::new();
+        for node in steps.voters {
+            change = change.add_voter(node, "");
+        }
+        for node in steps.learners {
+            change = change.add_learner(node, "");
+        }
+        for node in steps.removed {
+            change = change.remove(node);
+        }
+        for (node, address) in steps.addresses {
+            change = change.set_address(node, address);
+        }
+        if let Some(version) = steps.version {
+            change = change.if_version(version);
+        }
+        change
     }
 }
 

@@ -7,7 +7,7 @@ use std::task::Waker;
 use bytes::Bytes;
 
 use super::FeedError;
-use super::streams::Place;
+use super::streams::StreamSender;
 use crate::node::feed::Keys;
 use crate::node::feed::buffer::{Cursor, Events, Page, RECORD_OVERHEAD_BYTES};
 use crate::types::entry::Index;
@@ -24,16 +24,18 @@ pub(super) struct State {
     pub(super) cursor: Cursor,
     /// Names the log that `cursor` belongs to.
     log: ReadToken,
-    /// Those of the cursor's index are incomplete.
+    /// The events that the subscriber has yet to take. Those of the cursor's index are incomplete.
     received: VecDeque<(Index, Bytes)>,
     bytes: usize,
-    /// The latest progress event, and the latest that no received event precedes.
-    progress: [Option<(Index, Bytes)>; 2],
-    /// It follows the received events.
+    /// The latest progress event.
+    latest_progress: Option<(Index, Bytes)>,
+    /// The progress event to report while a queued event precedes the latest one.
+    earlier_progress: Option<(Index, Bytes)>,
+    /// The subscriber gets it after the received events.
     error: Option<FeedError>,
     pub(super) waker: Option<Waker>,
     /// `None` while no stream fetches for it.
-    pub(super) place: Option<Place>,
+    pub(super) stream: Option<StreamSender>,
     /// Whether it has left its stream because it was full.
     pub(super) is_behind: bool,
 }
@@ -43,18 +45,23 @@ impl Queue {
         Arc::new(Self { keys, state: Mutex::new(state) })
     }
 
-    pub(super) fn join(self: &Arc<Self>, place: Place) {
-        self.change(|state| state.place = place.send(Arc::downgrade(self)).ok().map(|()| place));
+    pub(super) fn join(self: &Arc<Self>, stream: StreamSender) {
+        self.change(|state| {
+            let has_joined = stream.send(Arc::downgrade(self)).is_ok();
+            state.stream = has_joined.then_some(stream);
+        });
     }
 
     /// Changes the state, and wakes the subscriber if it has something to do.
     pub(super) fn change<R>(&self, change: impl FnOnce(&mut State) -> R) -> R {
         let mut state = self.lock();
         let result = change(&mut state);
-        let has_work = state.complete_index().is_some() || state.error.is_some() || state.place.is_none();
-        let waker = state.waker.take_if(|_| has_work);
+        let has_work = state.complete_index().is_some() || state.error.is_some() || state.stream.is_none();
+        let waker = if has_work { state.waker.take() } else { None };
         drop(state);
-        waker.into_iter().for_each(Waker::wake);
+        if let Some(waker) = waker {
+            waker.wake();
+        }
         result
     }
 
@@ -83,8 +90,9 @@ impl State {
 
     fn append(&mut self, keys: &Keys, events: &Events, log: ReadToken) -> usize {
         let before = self.bytes;
-        if events.progress > self.progress[0] {
-            self.progress = [events.progress.clone(), self.progress().cloned()];
+        if events.progress > self.latest_progress {
+            self.earlier_progress = self.progress().cloned();
+            self.latest_progress = events.progress.clone();
         }
         for item in &events.items {
             if item.at >= self.cursor && item.key.as_ref().is_none_or(|key| keys.contains(key)) {
@@ -96,18 +104,23 @@ impl State {
         self.log = log;
         self.error = None;
         self.is_behind = self.bytes >= BYTES_MAX && self.complete_index().is_some();
-        self.place.take_if(|_| self.is_behind);
+        if self.is_behind {
+            self.stream = None;
+        }
         self.bytes - before
     }
 
     pub(super) fn fail(&mut self, error: FeedError) {
-        self.place.take_if(|_| error.is_final());
+        if error.is_final() {
+            self.stream = None;
+        }
         self.error = Some(error);
     }
 
     /// The next command's index and events, or else an error.
     pub(super) fn pop(&mut self) -> Option<Result<(Index, Vec<Bytes>), FeedError>> {
         let Some(index) = self.complete_index() else {
+            // A final error is repeated, and any other is returned once.
             return self.error.take_if(|error| !error.is_final()).or_else(|| self.error.clone()).map(Err);
         };
         let count = self.received.partition_point(|(at, _)| *at == index);
@@ -117,13 +130,13 @@ impl State {
     }
 
     pub(super) fn needs_stream(&self) -> bool {
-        self.place.is_none() && self.error.is_none() && self.complete_index().is_none()
+        self.stream.is_none() && self.error.is_none() && self.complete_index().is_none()
     }
 
     /// The latest progress event that precedes all events in the queue.
     pub(super) fn progress(&self) -> Option<&(Index, Bytes)> {
-        self.progress
-            .iter()
+        [&self.latest_progress, &self.earlier_progress]
+            .into_iter()
             .flatten()
             .find(|(index, _)| self.received.front().is_none_or(|(first, _)| first > index))
     }

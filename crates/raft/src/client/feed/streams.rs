@@ -20,7 +20,7 @@ use crate::types::read_token::ReadToken;
 pub(crate) struct Streams {
     origin: Origin,
     /// Those of `Kind::Current`, with their runtimes.
-    current: Mutex<Vec<(Option<tokio::runtime::Id>, WeakPlace)>>,
+    current: Mutex<Vec<(Option<tokio::runtime::Id>, WeakStreamSender)>>,
 }
 
 pub(crate) enum Origin {
@@ -55,29 +55,33 @@ pub(super) enum Kind {
     Single,
 }
 
-/// A queue's place in a stream. The stream ends when all places are dropped, and their number bounds the channel.
-pub(super) type Place = UnboundedSender<Weak<Queue>>;
+/// Adds queues to a stream. Each queue holds one, so the stream ends with its last queue, and their number bounds the channel.
+pub(super) type StreamSender = UnboundedSender<Weak<Queue>>;
 
-type WeakPlace = WeakUnboundedSender<Weak<Queue>>;
+type WeakStreamSender = WeakUnboundedSender<Weak<Queue>>;
 
 impl Streams {
     pub(crate) fn new(origin: Origin) -> Arc<Self> {
         Arc::new(Self { origin, current: Mutex::default() })
     }
 
-    pub(super) fn find_place(self: &Arc<Self>, kind: Kind) -> Place {
+    /// Returns a stream of this kind that has room for another queue. It starts one if there is none.
+    pub(super) fn find_stream(self: &Arc<Self>, kind: Kind) -> StreamSender {
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         current.retain(|(_, stream)| stream.strong_count() > 0);
         let runtime = runtime_id();
         let open = current.iter().filter(|(on, stream)| {
             kind == Kind::Current && *on == runtime && stream.strong_count() < QUEUES_MAX
         });
-        if let Some(place) = open.filter_map(|(_, stream)| stream.upgrade()).find(|place| !place.is_closed())
+        if let Some(sender) =
+            open.filter_map(|(_, stream)| stream.upgrade()).find(|sender| !sender.is_closed())
         {
-            return place;
+            return sender;
         }
-        let (place, joins) = unbounded_channel();
-        current.extend((kind == Kind::Current).then(|| (runtime, place.downgrade())));
+        let (sender, joins) = unbounded_channel();
+        if kind == Kind::Current {
+            current.push((runtime, sender.downgrade()));
+        }
         drop(current);
         let stream = Stream {
             streams: Arc::clone(self),
@@ -88,7 +92,7 @@ impl Streams {
             was_full: kind == Kind::Behind,
         };
         tokio::spawn(stream.run());
-        place
+        sender
     }
 
     async fn poll(
@@ -181,9 +185,11 @@ impl Stream {
                     Err(_) if is_old_server => {}
                     Err(error) => state.fail(error.clone()),
                 }
-                state.place.as_ref().map(|_| (state.cursor, bytes))
+                state.stream.as_ref().map(|_| (state.cursor, bytes))
             });
-            loads.extend(load.map(|(cursor, bytes)| Load { queue, cursor, bytes }));
+            if let Some((cursor, bytes)) = load {
+                loads.push(Load { queue, cursor, bytes });
+            }
         }
         let (has_more, next) = match result {
             Ok((Page::Events(page), _)) => (Some(page.has_more), page.next),
@@ -198,7 +204,11 @@ impl Stream {
         };
         let was_full = std::mem::replace(&mut self.was_full, has_more == Some(true));
         match next_kind {
-            Some(kind) => loads.iter().for_each(|load| load.queue.join(self.streams.find_place(kind))),
+            Some(kind) => {
+                for load in &loads {
+                    load.queue.join(self.streams.find_stream(kind));
+                }
+            }
             None if self.was_full => self.split(loads, next, was_full),
             None => self.queues.extend(loads.iter().map(|load| Arc::downgrade(&load.queue))),
         }
@@ -206,7 +216,7 @@ impl Stream {
 
     /// After a full page that ends at `next`, moves the queues with a backlog away from the others.
     fn split(&mut self, loads: Vec<Load>, next: Cursor, is_repeated: bool) {
-        // It belongs to those that hold the others back, or else to those that take more than their share.
+        // The backlog belongs to the queues that hold the others back, or else to those that take more than their share.
         let is_uneven = loads.iter().any(|load| load.cursor > next);
         let total = loads.iter().map(|load| load.bytes).sum::<usize>();
         let count = loads.len();
@@ -217,8 +227,10 @@ impl Stream {
         let (unknown, staying): (Vec<_>, Vec<_>) =
             others.into_iter().partition(|load| is_repeated && !is_uneven && load.bytes == 0);
         for group in unknown.chunks(unknown.len().isqrt().max(1)).chain(busy.chunks(QUEUES_MAX)) {
-            let place = self.streams.find_place(Kind::Behind);
-            group.iter().for_each(|load| load.queue.join(place.clone()));
+            let sender = self.streams.find_stream(Kind::Behind);
+            for load in group {
+                load.queue.join(sender.clone());
+            }
         }
         self.queues.extend(staying.iter().map(|load| Arc::downgrade(&load.queue)));
     }
@@ -237,7 +249,9 @@ impl Drop for Stream {
         self.joins.close();
         let queues = self.queues.drain(..).chain(self.joined.drain(..));
         for queue in queues.chain(std::iter::from_fn(|| self.joins.try_recv().ok())) {
-            queue.upgrade().inspect(|queue| queue.change(|state| state.place = None));
+            if let Some(queue) = queue.upgrade() {
+                queue.change(|state| state.stream = None);
+            }
         }
     }
 }

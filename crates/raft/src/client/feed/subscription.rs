@@ -1,3 +1,5 @@
+//! The subscriber's end of the change feed. It decodes the events that a stream has put into its queue.
+
 use std::fmt;
 use std::future::poll_fn;
 use std::marker::PhantomData;
@@ -112,7 +114,7 @@ impl<E: DeserializeOwned> Subscription<E> {
 
     fn leave_stream(&mut self, keys: Keys) {
         let mut state = std::mem::take(&mut *self.queue.lock());
-        state.place = None;
+        state.stream = None;
         self.queue = Queue::new(keys, state);
     }
 
@@ -126,7 +128,7 @@ impl<E: DeserializeOwned> Subscription<E> {
         if state.needs_stream() {
             let kind = if state.is_behind { Kind::Behind } else { Kind::Current };
             drop(state);
-            self.queue.join(self.streams.find_place(kind));
+            self.queue.join(self.streams.find_stream(kind));
         }
     }
 

@@ -54,14 +54,18 @@ impl Administration {
                 encode(&MemberList::from(node.change_members(steps.into()).await?))
             }
             AdminRequest::Transfer(to) => encode(&node.transfer_leadership(to.into()).await?),
-            AdminRequest::Snapshot => node.snapshot().await.map(|last| encode(&(last.term, last.index)))?,
+            AdminRequest::Snapshot => {
+                let last = node.snapshot().await?;
+                encode(&(last.term, last.index))
+            }
             AdminRequest::CommitVersion(version) => encode(&node.commit_version(version).await?),
             AdminRequest::KeepReplica => encode(&MemberList::from(node.keep_replica().await?)),
             AdminRequest::Health => health(node),
             AdminRequest::ReserveStop { millis } => {
-                let permit = (caller.access < Access::Administer).then(|| self.stop_checks.try_acquire());
+                let busy = |_| Code::Busy.because("too many stop checks are running");
+                let is_limited = caller.access < Access::Administer;
                 let _permit =
-                    permit.transpose().map_err(|_| Code::Busy.because("too many stop checks are running"))?;
+                    if is_limited { Some(self.stop_checks.try_acquire().map_err(busy)?) } else { None };
                 let answer = node.reserve_stop(Duration::from_millis(millis)).await;
                 encode(&answer.as_ref().err().map(|why| why.reason()))
             }

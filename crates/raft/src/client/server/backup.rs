@@ -17,23 +17,30 @@ use crate::types::entry::EntryId;
 
 /// A server has at most one download at a time, because each holds a view of the state and a thread.
 #[derive(Default)]
-pub(super) struct Downloads(Mutex<(u64, Weak<SyncSender<Wanted>>)>);
+pub(super) struct Downloads(Mutex<Latest>);
+
+#[derive(Default)]
+struct Latest {
+    id: u64,
+    /// Passes the client's calls to the download's thread, for as long as that runs.
+    requests: Weak<SyncSender<ChunkRequest>>,
+}
 
 /// A call that waits for the next chunk.
-type Wanted = oneshot::Sender<Result<Bytes, String>>;
+type ChunkRequest = oneshot::Sender<Result<Bytes, String>>;
 
 impl Downloads {
     pub(super) async fn start(&self, node: &AnyNode, history: History) -> Result<(u64, EntryId), Failure> {
         let (sender, calls) = sync_channel(1);
         let running = Arc::new(sender);
-        let download = match &mut *self.lock() {
-            (_, other) if other.strong_count() > 0 => {
+        let download = {
+            let mut latest = self.lock();
+            if latest.requests.strong_count() > 0 {
                 return Err(Code::Busy.because("another backup is in progress"));
             }
-            (download, other) => {
-                (*download, *other) = (*download + 1, Arc::downgrade(&running));
-                *download
-            }
+            latest.id += 1;
+            latest.requests = Arc::downgrade(&running);
+            latest.id
         };
         let taken = node.with_view(history, |lineage, view, _| Ok((lineage, view))).await;
         let (lineage, view) = taken.map_err(|error| match error {
@@ -56,30 +63,41 @@ impl Downloads {
             };
             let written = guarded(|| Ok(write())).map_err(|reason| reason.to_string());
             let written = written.and_then(|written| written.map_err(|error| error.to_string()));
-            let end = out.into_parts().0.wanted();
+            let end = out.into_parts().0.next_request();
             // Before the answer, so that the client can start another backup at once.
             drop(running);
-            let _ = end.map(|call| call.send(written.map(|()| Bytes::new())));
+            if let Ok(call) = end {
+                let _ = call.send(written.map(|()| Bytes::new()));
+            }
         });
         Ok((download, last))
     }
 
     pub(super) async fn next(&self, download: u64) -> Result<Bytes, Failure> {
-        let (call, chunk) = oneshot::channel();
-        let sender =
-            Some(self.lock()).filter(|current| current.0 == download).and_then(|current| current.1.upgrade());
-        let _ = sender.map(move |sender| sender.try_send(call));
+        let chunk = self.request_chunk(download);
         let chunk = chunk.await.map_err(|_| Code::Elsewhere.because("the server has ended the backup"))?;
         chunk.map_err(|cause| Code::Refused.because(BackupError::Unencodable(cause)))
     }
 
-    fn lock(&self) -> MutexGuard<'_, (u64, Weak<SyncSender<Wanted>>)> {
+    /// The returned channel is closed if the download has ended, or if another call already waits for it.
+    fn request_chunk(&self, download: u64) -> oneshot::Receiver<Result<Bytes, String>> {
+        let (call, chunk) = oneshot::channel();
+        let latest = self.lock();
+        let requests = if latest.id == download { latest.requests.upgrade() } else { None };
+        drop(latest);
+        if let Some(requests) = requests {
+            let _ = requests.try_send(call);
+        }
+        chunk
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Latest> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 struct Chunks<'a> {
-    calls: Receiver<Wanted>,
+    calls: Receiver<ChunkRequest>,
     checksum: u32,
     is_running: &'a dyn Fn() -> bool,
     is_lost: bool,
@@ -87,8 +105,11 @@ struct Chunks<'a> {
 
 impl Chunks<'_> {
     /// Waits for the client's next call, unless the client is gone or the node has stopped.
-    fn wanted(&mut self) -> io::Result<Wanted> {
-        for _ in (0..IDLE_CHECKS_MAX).take_while(|_| !self.is_lost && (self.is_running)()) {
+    fn next_request(&mut self) -> io::Result<ChunkRequest> {
+        for _ in 0..IDLE_CHECKS_MAX {
+            if self.is_lost || !(self.is_running)() {
+                break;
+            }
             match self.calls.recv_timeout(CHECK_INTERVAL) {
                 Ok(call) => return Ok(call),
                 Err(RecvTimeoutError::Timeout) => {}
@@ -104,7 +125,7 @@ impl Write for Chunks<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let bytes = &bytes[..bytes.len().min(CHUNK_BYTES)];
         if !bytes.is_empty() {
-            self.is_lost = self.wanted()?.send(Ok(Bytes::copy_from_slice(bytes))).is_err();
+            self.is_lost = self.next_request()?.send(Ok(Bytes::copy_from_slice(bytes))).is_err();
             self.checksum = crc32c::crc32c_append(self.checksum, bytes);
         }
         Ok(bytes.len())

@@ -61,7 +61,9 @@ impl Responder {
     /// Handles a request that needs no reply.
     pub(in crate::client) fn notify(&self, request: Request) {
         if let (Request::Close(sessions), Some(_)) = (request, &self.application) {
-            sessions.into_iter().take(CLOSED_MAX).for_each(|session| self.node.forget_session(session));
+            for session in sessions.into_iter().take(CLOSED_MAX) {
+                self.node.forget_session(session);
+            }
         }
     }
 

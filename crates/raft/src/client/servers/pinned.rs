@@ -27,9 +27,9 @@ use crate::types::state_machine::StateMachine;
 use crate::types::wire::reader::Reader;
 
 /// The servers of other clusters since the last answer of the own one, by address or listed ID.
-pub(super) type Strangers = BTreeMap<String, Stranger>;
+pub(super) type ForeignServers = BTreeMap<String, ForeignServer>;
 
-pub(super) struct Stranger {
+pub(super) struct ForeignServer {
     instance: Instance,
     has_formed: bool,
     /// The turn in which it was last chosen.
@@ -42,7 +42,7 @@ impl Servers {
     /// replaced its own.
     #[doc(hidden)]
     pub fn follow_replacement(&self, follows: bool) {
-        self.lock().strangers = follows.then(Strangers::new);
+        self.lock().foreign = follows.then(ForeignServers::new);
     }
 
     /// Calls a server that uses [`Node::answer_pinned`]. One of another cluster rejects the call, and is suspended.
@@ -69,7 +69,9 @@ impl Servers {
                 }
                 // Only a server of this cluster gets as far as to fail.
                 Err(CallError::Remote(status)) if status.code() == StatusCode::Failed => {
-                    self.lock().strangers.iter_mut().for_each(Strangers::clear);
+                    if let Some(foreign) = &mut self.lock().foreign {
+                        foreign.clear();
+                    }
                     return Err(CallError::Remote(status));
                 }
                 reply => {
@@ -144,14 +146,14 @@ impl Servers {
         named.extend(self.listed.iter().map(|(id, _)| id.to_string()));
         let turn = state.current.filter(|choice| choice.node == node)?.turn;
         let server = state.address.clone().unwrap_or_else(|| node.to_string());
-        let strangers = state.strangers.as_mut()?;
-        strangers.retain(|server, _| named.contains(server));
-        let known = strangers.get(&server).filter(|it| it.instance == instance);
+        let foreign = state.foreign.as_mut()?;
+        foreign.retain(|server, _| named.contains(server));
+        let known = foreign.get(&server).filter(|it| it.instance == instance);
         let first_met = known.map_or_else(Instant::now, |it| it.first_met);
-        let earlier = strangers.insert(server, Stranger { instance, has_formed, turn, first_met })?;
+        let earlier = foreign.insert(server, ForeignServer { instance, has_formed, turn, first_met })?;
         let has_name = self.transport.local().cluster.is_named();
         let has_lasted = first_met.elapsed() >= REPLACED_AFTER;
-        let theirs = || strangers.values().filter(|it| it.instance == instance);
+        let theirs = || foreign.values().filter(|it| it.instance == instance);
         let is_majority = 2 * theirs().count() > named.len();
         let is_new = theirs().any(|it| it.has_formed);
         Some(earlier.turn < turn && (has_lasted || (is_majority && (has_name || is_new))))
@@ -170,7 +172,8 @@ impl<S: StateMachine> Node<S> {
             return answer(request).await.map(Body::from);
         };
         let is_own = expected.accepts(self.read_token().instance);
-        let (kind, body) = match if is_own { Ok(()) } else { self.any.check_lineage(expected).await } {
+        let checked = if is_own { Ok(()) } else { self.any.check_lineage(expected).await };
+        let (kind, body) = match checked {
             Err(Failure { code: Code::OtherCluster, .. }) => {
                 let has_formed = self.any.ask(Request::Lineage).await.is_ok_and(|(_, has_formed)| has_formed);
                 (OTHER_CLUSTER, vec![has_formed.into()].into())
@@ -187,11 +190,9 @@ impl<S: StateMachine> Node<S> {
         };
         // An instance that has committed nothing may not last. Nor may a recovered one before it has a leader.
         let token = self.read_token();
-        Ok(wrap_reply(
-            kind,
-            token.instance.filter(|_| token.index > 0 && self.status().leader.is_some()),
-            body,
-        ))
+        let is_established = token.index > 0 && self.status().leader.is_some();
+        let instance = if is_established { token.instance } else { None };
+        Ok(wrap_reply(kind, instance, body))
     }
 }
 

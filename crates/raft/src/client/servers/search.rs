@@ -18,7 +18,7 @@ pub(super) struct Search {
     pub(super) members: Vec<String>,
     /// The search starts after this address.
     pub(super) previous: Option<String>,
-    /// Those of a successor, which would win the race against a slow server of this cluster.
+    /// The addresses of a successor, which would win the race against a slow server of this cluster.
     pub(super) avoided: Vec<String>,
 }
 
@@ -71,7 +71,10 @@ pub(super) async fn resolve(
     let mut addresses = BTreeSet::new();
     let mut failure = None;
     for answer in answers.unwrap_or_default() {
-        answer.map_or_else(|error| failure = Some(error), |answer| addresses.extend(answer));
+        match answer {
+            Ok(resolved) => addresses.extend(resolved),
+            Err(error) => failure = Some(error),
+        }
     }
     (Vec::from_iter(addresses), failure)
 }
@@ -86,11 +89,9 @@ async fn dial(
     let mut addresses = addresses.into_iter();
     let mut attempts = FuturesUnordered::new();
     loop {
-        attempts.extend(
-            addresses
-                .next()
-                .map(|address| async { transport.dial(&address).await.map(|node| (node, address)) }),
-        );
+        if let Some(address) = addresses.next() {
+            attempts.push(async { transport.dial(&address).await.map(|node| (node, address)) });
+        }
         let ended = timeout(STAGGER, attempts.next()).await;
         if let Ok(Some(Err(error @ AddressError::Refused { refusal: Refusal::Untrusted(_), .. }))) = &ended {
             refusals.push(error.to_string());

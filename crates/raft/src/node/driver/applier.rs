@@ -1,4 +1,7 @@
-//! The state machine's task.
+//! The state machine's task. It owns the state machine, so reads need no lock.
+//!
+//! The engine queues a confirmed read behind the applies that the read must see. The task keeps that order, which is what
+//! makes the read linearizable.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -23,8 +26,10 @@ use super::work::{Job, Quota, ReadJob, Replies};
 use super::{Findings, RaftHost, queue};
 use crate::engine::status::Availability;
 use crate::engine::streams::Pace;
-use crate::engine::{Answers, AnyApplier, ApplyError, EngineInput, Event, Input, Snapshots, Status};
-use crate::node::feed::buffer::{self, Buffer};
+use crate::engine::{
+    Answers, AnyApplier, ApplyError, EngineInput, Event, Input, SnapshotReader, Snapshots, Status,
+};
+use crate::node::feed::buffer::{self, Buffer, Emitted};
 use crate::node::stop::{Stop, StopReason, guarded, panicked};
 use crate::storage::{Damage, StorageError};
 use crate::types::entry::Index;
@@ -51,10 +56,11 @@ pub(super) struct Worker {
     pub(super) flushed: Option<oneshot::Receiver<EngineInput>>,
     /// Whether applies run on the blocking pool even if they wait for no disk.
     pub(super) on_thread: bool,
-    /// Whether nothing does.
+    /// Whether all work stays on this task, as a simulation needs.
     pub(super) inline: bool,
-    /// The origin of deadlines, and how often to check them.
+    /// The instant that deadlines count from.
     pub(super) start: Instant,
+    /// How often to look for overdue calls while the state machine is busy.
     pub(super) check_interval: Duration,
     pub(super) policy: Policy,
     pub(super) scrub: Option<Box<ScrubTimer>>,
@@ -78,7 +84,7 @@ impl Worker {
         if let Err(reason) = served {
             self.inbox.stop(Stop::Failed(reason));
         }
-        // They hold the storage open.
+        // The writers hold the storage open.
         while self.writers.join_next().await.is_some() {}
     }
 
@@ -90,13 +96,7 @@ impl Worker {
             let mut polls = 0;
             let job = poll_fn(|cx| {
                 polls += 1;
-                if !self.is_damaged && self.scrub.as_mut().is_some_and(|scrub| scrub.poll(cx)) {
-                    return Poll::Ready(Some(Job::Scrub));
-                }
-                if let Some(report) = self.poll_flushed(cx) {
-                    return Poll::Ready(Some(Job::Flushed(Box::new(report))));
-                }
-                self.backlog.pop_front().map_or_else(|| self.jobs.poll_next(cx), |job| Poll::Ready(Some(job)))
+                self.poll_job(cx)
             })
             .await;
             // If this task has not waited, the engine that the previous job woke is still waiting for this thread.
@@ -109,6 +109,7 @@ impl Worker {
                 Some(Job::Read(..)) => applier.may_block(),
                 _ => true,
             };
+            // Application code may run on this worker only if the runtime keeps another one free.
             let reservation = if on_pool { None } else { watchdog.reserve() };
             let on_pool = on_pool || (reservation.is_none() && !self.inline);
             match job {
@@ -119,7 +120,8 @@ impl Worker {
                     let slots = Vec::from_iter(replies.iter_mut().map(|reply| reply.as_mut()?.slot.take()));
                     let apply = |applier: &mut AnyApplier| buffer::collect(|| applier.apply(batch, slots));
                     if on_pool {
-                        (applier, outcome) = Box::pin(self.aside(applier, &mut replies, apply)).await?;
+                        (applier, outcome) =
+                            Box::pin(self.run_blocking(applier, &mut replies, apply)).await?;
                     } else {
                         let applied =
                             watchdog.run(|| guarded(|| self.policy.contain(apply(&mut applier))))?;
@@ -130,20 +132,7 @@ impl Worker {
                         self.refuse(Job::Apply(Vec::new(), replies));
                         continue;
                     };
-                    let applied = applier.applied().index;
-                    if let Some(report) = applier
-                        .state
-                        .drops
-                        .take_fields()
-                        .and_then(|fields| self.findings.dropped(fields, applied, None))
-                    {
-                        self.inbox.complete(report);
-                    }
-                    self.publish_applied(applied);
-                    self.quota.release(replies.iter().flatten());
-                    answer(replies, answers)?;
-                    self.feed.publish(events, applied);
-                    self.inbox.complete(Input::Applied(applied).into());
+                    self.finish_batch(&mut applier, replies, answers, events)?;
                 }
                 Some(Job::Read(read, _)) if !on_pool => {
                     watchdog.run(|| read(Ok((applier.machine(), applier.query_context()))));
@@ -161,19 +150,59 @@ impl Worker {
         }
     }
 
-    /// A flush that fails reports that itself.
+    /// The next job, or `None` once the queue is closed and empty. The scrub and a finished flush go first, so that a busy
+    /// queue cannot starve them.
+    fn poll_job(&mut self, cx: &mut Context<'_>) -> Poll<Option<Job>> {
+        if !self.is_damaged && self.scrub.as_mut().is_some_and(|scrub| scrub.poll(cx)) {
+            return Poll::Ready(Some(Job::Scrub));
+        }
+        if let Some(report) = self.poll_flushed(cx) {
+            return Poll::Ready(Some(Job::Flushed(Box::new(report))));
+        }
+        match self.backlog.pop_front() {
+            Some(job) => Poll::Ready(Some(job)),
+            None => self.jobs.poll_next(cx),
+        }
+    }
+
+    /// Publishes what a batch has changed, and answers its callers.
+    fn finish_batch(
+        &self,
+        applier: &mut AnyApplier,
+        replies: Replies,
+        answers: Answers,
+        events: Emitted,
+    ) -> Result<(), StopReason> {
+        let applied = applier.applied().index;
+        if let Some(fields) = applier.state.drops.take_fields() {
+            if let Some(report) = self.findings.dropped(fields, applied, None) {
+                self.inbox.complete(report);
+            }
+        }
+        // A caller may read the status or propose again as soon as it has its answer.
+        self.publish_applied(applied);
+        self.quota.release(replies.iter().flatten());
+        answer(replies, answers)?;
+        self.feed.publish(events, applied);
+        self.inbox.complete(Input::Applied(applied).into());
+        Ok(())
+    }
+
+    /// The report of a flush that has finished. A flush that fails reports that itself.
     fn poll_flushed(&mut self, cx: &mut Context<'_>) -> Option<EngineInput> {
         let Poll::Ready(report) = Pin::new(self.flushed.as_mut()?).poll(cx) else { return None };
         self.flushed = None;
         report.ok()
     }
 
+    /// Fails the callers of a job that a corrupt state machine cannot run.
     fn refuse(&self, job: Job) {
         match job {
-            Job::Apply(_, replies) => replies
-                .into_iter()
-                .flatten()
-                .for_each(|reply| self.quota.fail(reply, ProposeError::Overtaken)),
+            Job::Apply(_, replies) => {
+                for reply in replies.into_iter().flatten() {
+                    self.quota.fail(reply, ProposeError::Overtaken);
+                }
+            }
             Job::Read(read, _) => read(Err(ReadError::Quarantined)),
             Job::Backup(lineage, _, job) => {
                 job(lineage, Err(StopReason::StateMachine("it is corrupt".to_owned())))
@@ -185,7 +214,13 @@ impl Worker {
     /// Passes a result on, or has the engine quarantine the node.
     fn unless_damaged<R>(&mut self, result: Result<R, String>) -> Option<R> {
         self.is_damaged = result.is_err();
-        result.map_err(|cause| self.inbox.complete(Damage::State(cause).into())).ok()
+        match result {
+            Ok(value) => Some(value),
+            Err(cause) => {
+                self.inbox.complete(Damage::State(cause).into());
+                None
+            }
+        }
     }
 
     async fn scrub(&mut self, mut applier: Box<AnyApplier>) -> Result<Box<AnyApplier>, StopReason> {
@@ -195,9 +230,11 @@ impl Worker {
             && self.scrub.as_ref().is_some_and(|scrub| scrub.is_in_pass())
         {
             (applier, has_ended) =
-                self.aside(applier, &mut Vec::new(), |applier| applier.scrub(STEP_BYTES)).await?;
+                self.run_blocking(applier, &mut Vec::new(), |applier| applier.scrub(STEP_BYTES)).await?;
         }
-        self.scrub.iter_mut().for_each(|scrub| scrub.schedule(has_ended == Some(true)));
+        if let Some(scrub) = &mut self.scrub {
+            scrub.schedule(has_ended == Some(true));
+        }
         Ok(applier)
     }
 
@@ -212,31 +249,32 @@ impl Worker {
         }
     }
 
+    /// Runs any job other than an apply or a read that stays on this task.
     async fn run_slow(
         &mut self,
         mut applier: Box<AnyApplier>,
         job: Job,
     ) -> Result<Box<AnyApplier>, StopReason> {
         let inbox = self.inbox.clone();
-        let none = &mut Vec::new();
+        let no_replies = &mut Vec::new();
         Ok(match job {
             Job::Apply(..) => applier,
             Job::Scrub => self.scrub(applier).await?,
-            Job::KeepState(lineage) => {
+            Job::BackUpContradicted(lineage) => {
                 let snapshots = self.snapshots.clone();
                 let back_up =
                     move |applier: &mut AnyApplier| back_up_contradicted(applier, &lineage, &snapshots);
-                let (applier, event) = self.aside(applier, none, back_up).await?;
+                let (applier, event) = self.run_blocking(applier, no_replies, back_up).await?;
                 if let Some(event) = event.flatten() {
                     inbox.complete(diverged::report(event));
                 }
                 applier
             }
-            Job::BackUpState(lineage) => {
+            Job::BackUpOverruled(lineage) => {
                 let snapshots = self.snapshots.clone();
                 let back_up =
                     move |applier: &mut AnyApplier| back_up_overruled(applier, &lineage, &snapshots);
-                let (applier, reports) = self.aside(applier, none, back_up).await?;
+                let (applier, reports) = self.run_blocking(applier, no_replies, back_up).await?;
                 for report in reports.into_iter().flatten() {
                     inbox.complete(report);
                 }
@@ -256,8 +294,11 @@ impl Worker {
                 applier
             }
             Job::TryMigration => {
-                let (applier, tried) = self.aside(applier, none, AnyApplier::try_migration).await?;
-                tried.into_iter().for_each(|result| inbox.complete(self.findings.tried(result)));
+                let (applier, tried) =
+                    self.run_blocking(applier, no_replies, AnyApplier::try_migration).await?;
+                if let Some(result) = tried {
+                    inbox.complete(self.findings.tried(result));
+                }
                 applier
             }
             Job::RewriteSessions => {
@@ -265,15 +306,18 @@ impl Worker {
                 applier
             }
             Job::Read(read, _) => {
-                let reads = self.reads_behind(read);
+                let reads = self.take_read_batch(read);
                 let work = |applier: &mut AnyApplier| {
-                    reads.into_iter().for_each(|read| read(Ok((applier.machine(), applier.query_context()))));
+                    for read in reads {
+                        read(Ok((applier.machine(), applier.query_context())));
+                    }
                     applier.check_damage()
                 };
-                self.aside(applier, none, work).await?.0
+                self.run_blocking(applier, no_replies, work).await?.0
             }
             Job::Sync => {
-                let (applier, flushing) = self.aside(applier, none, AnyApplier::start_flush).await?;
+                let (applier, flushing) =
+                    self.run_blocking(applier, no_replies, AnyApplier::start_flush).await?;
                 match flushing {
                     Some(flushing) if flushing.flush.is_done() => inbox.complete(flushing.wait()?),
                     Some(flushing) => {
@@ -287,19 +331,21 @@ impl Worker {
             }
             Job::Flushed(report) => {
                 // An idle node has no other commit in which the state machine could free what it has flushed.
-                let (applier, committed) = self.aside(applier, none, AnyApplier::commit).await?;
+                let (applier, committed) = self.run_blocking(applier, no_replies, AnyApplier::commit).await?;
                 if committed.is_some() {
                     inbox.complete(*report);
                 }
                 applier
             }
             Job::Digest => {
-                let (applier, digest) = self.aside(applier, none, AnyApplier::digest).await?;
-                digest.into_iter().for_each(|digest| inbox.complete(digest));
+                let (applier, digest) = self.run_blocking(applier, no_replies, AnyApplier::digest).await?;
+                if let Some(digest) = digest {
+                    inbox.complete(digest);
+                }
                 applier
             }
             Job::TakeSnapshot => {
-                let (applier, view) = self.aside(applier, none, AnyApplier::view).await?;
+                let (applier, view) = self.run_blocking(applier, no_replies, AnyApplier::view).await?;
                 let Some(view) = view else { return Ok(applier) };
                 let snapshots = self.snapshots.clone();
                 if snapshots.is_ready(&view) {
@@ -315,7 +361,9 @@ impl Worker {
             Job::Backup(lineage, history, job) => {
                 // A view changes nothing, so its failure fails only the backup.
                 let (applier, view) = self
-                    .aside(applier, none, move |applier| Ok(guarded(|| applier.view_with(history))))
+                    .run_blocking(applier, no_replies, move |applier| {
+                        Ok(guarded(|| applier.view_with(history)))
+                    })
                     .await?;
                 self.spawn_writer(move || {
                     if let Some(view) = view {
@@ -325,37 +373,52 @@ impl Worker {
                 });
                 applier
             }
-            Job::Restore(snapshot) => {
-                // A flush that ended later would overwrite the snapshot's state with an older one.
-                if let Some(flushed) = self.flushed.take() {
-                    let report = self.expiring(flushed, none).await.ok();
-                    report.filter(|_| !self.is_damaged).into_iter().for_each(|report| inbox.complete(report));
-                }
-                // A storage that has failed stops the node itself.
-                let Ok(snapshot) = self.expiring(snapshot, none).await else {
-                    self.jobs.close();
-                    self.backlog.clear();
-                    return Ok(applier);
-                };
-                let findings = Arc::clone(&self.findings);
-                let snapshots = self.snapshots.clone();
-                let restore =
-                    move |applier: &mut AnyApplier| findings.restore(applier, snapshot?, &snapshots);
-                let (applier, restored) = self.aside(applier, none, restore).await?;
-                if let Some(report) = restored {
-                    report.into_iter().for_each(|report| inbox.complete(report));
-                    self.feed.restart(applier.applied().index);
-                    inbox.complete(Input::Applied(applier.applied().index).into());
-                }
-                applier
-            }
+            Job::Restore(snapshot) => self.restore(applier, snapshot).await?,
         })
     }
 
+    /// Replaces the state with a snapshot, once the storage's thread has opened it.
+    async fn restore(
+        &mut self,
+        applier: Box<AnyApplier>,
+        snapshot: oneshot::Receiver<Result<SnapshotReader, ApplyError>>,
+    ) -> Result<Box<AnyApplier>, StopReason> {
+        // A flush that ended later would overwrite the snapshot's state with an older one.
+        if let Some(flushed) = self.flushed.take() {
+            match self.wait_and_expire(flushed, &mut Vec::new()).await {
+                Ok(report) if !self.is_damaged => self.inbox.complete(report),
+                _ => {}
+            }
+        }
+        // A storage that has failed stops the node itself.
+        let Ok(snapshot) = self.wait_and_expire(snapshot, &mut Vec::new()).await else {
+            self.jobs.close();
+            self.backlog.clear();
+            return Ok(applier);
+        };
+        let findings = Arc::clone(&self.findings);
+        let snapshots = self.snapshots.clone();
+        let restore = move |applier: &mut AnyApplier| findings.restore(applier, snapshot?, &snapshots);
+        let (applier, restored) = self.run_blocking(applier, &mut Vec::new(), restore).await?;
+        let Some(dropped_fields) = restored else { return Ok(applier) };
+        if let Some(report) = dropped_fields {
+            self.inbox.complete(report);
+        }
+        let applied = applier.applied().index;
+        self.feed.restart(applied);
+        self.inbox.complete(Input::Applied(applied).into());
+        Ok(applier)
+    }
+
     /// A read and those queued directly behind it, which can share a trip to the blocking pool.
-    fn reads_behind(&mut self, first: ReadJob) -> Vec<ReadJob> {
+    fn take_read_batch(&mut self, first: ReadJob) -> Vec<ReadJob> {
         self.fill_backlog();
-        let count = self.backlog.iter().take(63).take_while(|job| matches!(job, Job::Read(..))).count();
+        let count = self
+            .backlog
+            .iter()
+            .take(READ_BATCH_MAX - 1)
+            .take_while(|job| matches!(job, Job::Read(..)))
+            .count();
         let rest = self.backlog.drain(..count).filter_map(|job| match job {
             Job::Read(read, _) => Some(read),
             _ => None,
@@ -363,6 +426,7 @@ impl Worker {
         std::iter::once(first).chain(rest).collect()
     }
 
+    /// Runs `write` beside the applies. Its failure stops or quarantines the node.
     fn spawn_writer(&mut self, write: impl FnOnce() -> Result<(), ApplyError> + Send + 'static) {
         while self.writers.try_join_next().is_some() {}
         let inbox = self.inbox.clone();
@@ -373,14 +437,15 @@ impl Worker {
             Err(reason) => inbox.stop(Stop::Failed(reason)),
         };
         if self.inline {
-            return write();
+            write();
+            return;
         }
         self.writers.spawn_blocking(write);
     }
 
     /// Moves the state machine to the blocking pool for one operation, which `replies` wait for. After corruption
     /// there is no result.
-    async fn aside<R: Send + 'static>(
+    async fn run_blocking<R: Send + 'static>(
         &mut self,
         mut applier: Box<AnyApplier>,
         replies: &mut Replies,
@@ -388,7 +453,8 @@ impl Worker {
     ) -> Result<(Box<AnyApplier>, Option<R>), StopReason> {
         let policy = self.policy;
         let work = move || guarded(|| policy.contain(work(&mut applier))).map(|result| (applier, result));
-        let ended = if self.inline { Ok(work()) } else { self.expiring(spawn_blocking(work), replies).await };
+        let ended =
+            if self.inline { Ok(work()) } else { self.wait_and_expire(spawn_blocking(work), replies).await };
         let (applier, result) = ended.unwrap_or_else(|error| {
             // `guarded` does not cover the destructor of a failed state machine.
             Err(error.try_into_panic().map_or(StopReason::Runtime, |payload| panicked(payload.as_ref())))
@@ -397,7 +463,7 @@ impl Worker {
     }
 
     /// Waits for `work`, and meanwhile fails the calls whose deadline passes.
-    async fn expiring<F: Future + Unpin>(&mut self, mut work: F, replies: &mut Replies) -> F::Output {
+    async fn wait_and_expire<F: Future + Unpin>(&mut self, mut work: F, replies: &mut Replies) -> F::Output {
         loop {
             if let Ok(output) = timeout(self.check_interval, &mut work).await {
                 return output;
@@ -454,4 +520,7 @@ fn answer(replies: Replies, Answers { answers, panic }: Answers) -> Result<(), S
     failure.map_or(Ok(()), Err)
 }
 
+/// The most reads that share one trip to the blocking pool.
+const READ_BATCH_MAX: usize = 64;
+/// The longest pause between two parts of a snapshot.
 const PAUSE_MAX: Duration = Duration::from_millis(250);

@@ -1,3 +1,8 @@
+//! Runs the engine's storage operations, with group commit: all writes that are queued together share one sync.
+//!
+//! Raft requires that a vote or an entry is durable before the node acknowledges it. So `Input::Persisted` and a
+//! follower's acknowledgement both wait for that sync.
+
 use std::sync::{Arc, Weak};
 
 use quorate_core::NodeId;
@@ -34,12 +39,12 @@ pub(super) struct Disk {
     writer: Option<SharedWriter>,
     /// The newest write since the last sync.
     unsynced: Option<WriteId>,
-    /// The newest one since the last sync, which makes the earlier ones redundant.
+    /// The newest acknowledgement since the last sync, which makes the earlier ones redundant.
     acknowledgement: Option<Acknowledgement>,
     /// Weak, so that a stuck disk does not keep a stopped node's protocol registered.
     links: Weak<dyn Links>,
     _monitor: Option<Monitor>,
-    /// Of a log that heals, with the group.
+    /// The maintenance of a log that heals, and this node's group.
     healer: Option<(Arc<dyn Maintenance>, u64)>,
     /// Whether that log has failed. Jobs are dropped until it is replaced.
     is_suspended: bool,
@@ -71,10 +76,11 @@ impl Disk {
         match job {
             DiskJob::Heal(HealStep::Suspend) => self.suspend(),
             DiskJob::Heal(HealStep::Confirmed { is_suspended, valid_for }) => {
-                let Some((log, group)) = self.healer.as_ref().filter(|_| is_suspended == self.is_suspended)
-                else {
+                let Some((log, group)) = &self.healer else { return Ok(None) };
+                // The log's state has changed since the engine sent this confirmation.
+                if is_suspended != self.is_suspended {
                     return Ok(None);
-                };
+                }
                 let is_sound = match log.confirm(*group, is_suspended, valid_for) {
                     // A node that can still work is better left running.
                     Err(StorageError::Damaged(reason)) if !is_suspended => {
@@ -93,7 +99,11 @@ impl Disk {
             }
             _ if self.is_suspended => {}
             DiskJob::Write(write, reply) => {
-                if is_staged { storage.stage(&write) } else { storage.write(&write) }?;
+                if is_staged {
+                    storage.stage(&write)?;
+                } else {
+                    storage.write(&write)?;
+                }
                 self.unsynced = Some(write.id);
                 self.acknowledgement = reply.or(self.acknowledgement.take());
             }
@@ -115,8 +125,11 @@ impl Disk {
     }
 
     /// Corruption does not stop a node whose log heals.
-    fn contain(&mut self, error: StorageError) -> Result<Option<EngineInput>, StorageError> {
-        let cause = error.corrupt_data().filter(|_| self.healer.is_some()).map(str::to_owned).ok_or(error)?;
+    fn suspend_if_healable(&mut self, error: StorageError) -> Result<Option<EngineInput>, StorageError> {
+        let cause = match error.corrupt_data() {
+            Some(cause) if self.healer.is_some() => cause.to_owned(),
+            _ => return Err(error),
+        };
         self.suspend();
         Ok(Some(Damage::LogFailed(cause, None).into()))
     }
@@ -130,17 +143,22 @@ impl quorate_driver::Storage<RaftHost> for Disk {
         mut complete: impl FnMut(EngineInput),
     ) -> Result<(), StopReason> {
         for job in merged(jobs) {
-            self.run_job(job, false)
-                .or_else(|error| self.contain(error))?
-                .into_iter()
-                .for_each(&mut complete);
+            if let Some(input) = self.run_job(job, false).or_else(|error| self.suspend_if_healable(error))? {
+                complete(input);
+            }
         }
         if let Some(newest) = self.unsynced.take() {
             let synced = self.storage.sync().map(|()| Some(Input::Persisted(newest).into()));
-            synced.or_else(|error| self.contain(error))?.into_iter().for_each(complete);
-            if let Some((to, envelope)) = self.acknowledgement.take().map(|reply| *reply) {
-                // A refusal counts as message loss.
-                let _ = self.links.upgrade().map(|links| links.send_envelope(to, envelope));
+            if let Some(input) = synced.or_else(|error| self.suspend_if_healable(error))? {
+                complete(input);
+            }
+            // After a failed sync, `suspend` has dropped the acknowledgement.
+            if let Some(acknowledgement) = self.acknowledgement.take() {
+                let (to, envelope) = *acknowledgement;
+                if let Some(links) = self.links.upgrade() {
+                    // A refusal counts as message loss.
+                    let _ = links.send_envelope(to, envelope);
+                }
             }
         }
         Ok(())
@@ -157,7 +175,9 @@ impl quorate_driver::Storage<RaftHost> for Disk {
 
     fn stage(&mut self, jobs: Vec<DiskJob>, mut complete: impl FnMut(EngineInput)) -> Result<(), StopReason> {
         for job in merged(jobs.into_iter()) {
-            self.run_job(job, true).or_else(|error| self.contain(error))?.into_iter().for_each(&mut complete);
+            if let Some(input) = self.run_job(job, true).or_else(|error| self.suspend_if_healable(error))? {
+                complete(input);
+            }
         }
         Ok(())
     }

@@ -11,26 +11,31 @@ use crate::types::error::Misconfiguration;
 
 #[derive(Clone, Copy)]
 pub(super) struct Policy {
+    /// Whether corruption quarantines the node. Otherwise it stops the node.
     pub(super) quarantines: bool,
+    /// Whether the database has been at its path before, so that a missing one is damage and not a wrong path.
     pub(super) has_known_path: bool,
 }
 
 impl Policy {
     /// Moves the description of corruption that a quarantine repairs into the inner result.
     pub(super) fn contain<R>(self, result: Result<R, ApplyError>) -> Result<Result<R, String>, ApplyError> {
-        result.map(Ok).or_else(|error| {
-            let cause = match &error {
-                ApplyError::Misconfigured(Misconfiguration::StateMachineLost { needed })
-                    if self.has_known_path =>
-                {
-                    Some(format!(
-                        "the state machine's database is corrupt, missing or older than entry {needed}"
-                    ))
-                }
-                error => error.corrupt_data().map(str::to_owned),
-            };
-            cause.filter(|_| self.quarantines).map(Err).ok_or(error)
-        })
+        let error = match result {
+            Ok(value) => return Ok(Ok(value)),
+            Err(error) => error,
+        };
+        let cause = match &error {
+            ApplyError::Misconfigured(Misconfiguration::StateMachineLost { needed })
+                if self.has_known_path =>
+            {
+                Some(format!("the state machine's database is corrupt, missing or older than entry {needed}"))
+            }
+            error => error.corrupt_data().map(str::to_owned),
+        };
+        match cause {
+            Some(cause) if self.quarantines => Ok(Err(cause)),
+            _ => Err(error),
+        }
     }
 }
 
@@ -58,6 +63,7 @@ impl ScrubTimer {
     pub(super) fn schedule(&mut self, has_ended_pass: bool) {
         let now = Instant::now();
         if let (true, Some((start, interval))) = (has_ended_pass, self.pass.zip(self.interval)) {
+            // The scrub runs for at most a tenth of the time.
             self.pass = now.checked_add(interval.max((now - start) * 9));
         }
         let pause = if self.is_in_pass() { STEP_PAUSE } else { CHECK_PAUSE };

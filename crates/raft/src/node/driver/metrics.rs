@@ -97,11 +97,10 @@ impl Metrics {
 /// A stopped node must not go on looking like a leader.
 impl Drop for Metrics {
     fn drop(&mut self) {
-        self.status
-            .iter()
-            .chain([&self.voters, &self.unavailable_voters])
-            .chain(self.diverged.values())
-            .for_each(|gauge| gauge.set(0));
+        let voters = [&self.voters, &self.unavailable_voters];
+        for gauge in self.status.iter().chain(voters).chain(self.diverged.values()) {
+            gauge.set(0);
+        }
     }
 }
 

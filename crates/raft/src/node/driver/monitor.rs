@@ -23,7 +23,8 @@ impl Monitor {
         scrub_interval: Option<Duration>,
         inbox: &Inbox<RaftHost>,
     ) -> Self {
-        let (inbox, listening) = (inbox.clone(), inbox.clone());
+        let listening = inbox.clone();
+        let inbox = inbox.clone();
         let listener: Arc<Listener> = Arc::new(move |damage| listening.complete(damage.into()));
         if let Some((_, group)) = &check.maintenance {
             check
@@ -58,9 +59,13 @@ async fn run(check: &HealthCheck, scrub_interval: Option<Duration>) -> StorageEr
     loop {
         let check = check.clone();
         let is_due = until_check.is_zero();
-        until_check = if is_due { CHECK_INTERVAL } else { until_check }.saturating_sub(pause);
+        if is_due {
+            until_check = CHECK_INTERVAL;
+        }
+        until_check = until_check.saturating_sub(pause);
         let work = move || tick(&check, scrub_interval, is_due);
-        match if simulation::is_active() { Ok(work()) } else { spawn_blocking(work).await } {
+        let ticked = if simulation::is_active() { Ok(work()) } else { spawn_blocking(work).await };
+        match ticked {
             Ok(Err(error)) => return error,
             Err(error) if error.is_panic() => {
                 return StorageError::Failed(format!("its health check: {error}"));
@@ -81,25 +86,31 @@ fn tick(
         tracing::warn!(%error, "the scrub could not verify a file");
     }
     if let Some((group, cause)) = findings.snapshot {
-        tell(check, Some(group), &Damage::Snapshot(Index::MAX, cause));
+        notify(check, Some(group), &Damage::Snapshot(Index::MAX, cause));
     }
-    if let Some(Err(error)) = (is_check_due || findings.log.is_some()).then(|| check.run()) {
-        let cause = error.corrupt_data().filter(|_| log.heals()).map(str::to_owned).ok_or(error)?;
-        tell(check, None, &Damage::LogFailed(cause, None));
+    let checked = if is_check_due || findings.log.is_some() { check.run() } else { Ok(()) };
+    if let Err(error) = checked {
+        let cause = match error.corrupt_data() {
+            Some(cause) if log.heals() => cause.to_owned(),
+            _ => return Err(error),
+        };
+        notify(check, None, &Damage::LogFailed(cause, None));
     } else if findings.log.is_some() || findings.was_damaged {
-        tell(check, None, &Damage::Log(findings.log));
+        notify(check, None, &Damage::Log(findings.log));
     }
     if findings.has_abandoned_segment {
-        tell(check, None, &Damage::SegmentAbandoned);
+        notify(check, None, &Damage::SegmentAbandoned);
     }
     Ok(())
 }
 
 /// Tells one group's node, or all.
-fn tell(check: &HealthCheck, only: Option<u64>, damage: &Damage) {
+fn notify(check: &HealthCheck, only: Option<u64>, damage: &Damage) {
     let listeners = check.listeners.lock().unwrap_or_else(PoisonError::into_inner);
     let wanted = listeners.iter().filter(|(group, _)| only.is_none_or(|only| only == **group));
-    wanted.filter_map(|(_, listener)| listener.upgrade()).for_each(|listener| listener(damage.clone()));
+    for listener in wanted.filter_map(|(_, listener)| listener.upgrade()) {
+        listener(damage.clone());
+    }
 }
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);

@@ -76,7 +76,9 @@ impl<T> Drop for Receiver<T> {
 fn wake<T>(mut shared: MutexGuard<'_, Shared<T>>) {
     let waker = shared.waker.take();
     drop(shared);
-    waker.into_iter().for_each(Waker::wake);
+    if let Some(waker) = waker {
+        waker.wake();
+    }
 }
 
 fn lock<T>(shared: &Mutex<Shared<T>>) -> MutexGuard<'_, Shared<T>> {

@@ -1,5 +1,8 @@
 //! The task of a node with a [`Seed`]. It finds the other processes and reports to the leader. On the leader, it manages
 //! the members through the calls that an operator has.
+//!
+//! Nodes exchange an [`Introduction`] in each call. `finding` uses those to form or join a cluster, and `managing` to
+//! change the members. A member is *settled* once the autopilot has given it a vote, or has found that it needs none.
 
 mod agreement;
 mod autopilot;
@@ -46,16 +49,16 @@ pub(crate) enum SeedRequest {
 #[derive(Clone)]
 pub(crate) struct Seeding {
     pub(crate) has_autopilot: bool,
-    board: Arc<Mutex<Board>>,
+    state: Arc<Mutex<SeedState>>,
 }
 
 #[derive(Default)]
-struct Board {
+struct SeedState {
     own: Introduction,
     /// The latest introduction of each member, and of the other nodes that were heard recently.
-    heard: BTreeMap<NodeId, (Instant, Introduction)>,
+    heard: BTreeMap<NodeId, Heard>,
     /// The same for the nodes with another cluster's log.
-    foreign: BTreeMap<NodeId, (Instant, Introduction)>,
+    foreign: BTreeMap<NodeId, Heard>,
     /// On a leader: the members whose role is final for now.
     settled: BTreeSet<NodeId>,
     doubt: Option<Doubt>,
@@ -76,6 +79,12 @@ struct Board {
     reported_unsettled: bool,
 }
 
+/// A peer's latest introduction, and when it arrived.
+struct Heard {
+    at: Instant,
+    introduction: Introduction,
+}
+
 struct Task {
     config: Config,
     seed: Seed,
@@ -93,7 +102,10 @@ pub(crate) fn check(config: &Config, links: &dyn Links) -> Result<Option<Transpo
     }
     let unsupported =
         || StartError::Transport("a seed needs `TransportLinks`; see `Links::transport_links`".to_owned());
-    links.transport_links().filter(|_| links.supports_envelopes()).map(Some).ok_or_else(unsupported)
+    match links.transport_links() {
+        Some(transport_links) if links.supports_envelopes() => Ok(Some(transport_links)),
+        _ => Err(unsupported()),
+    }
 }
 
 /// Checks that an empty node can find its cluster. A member may still reach its peers by their IDs.
@@ -123,7 +135,7 @@ impl Seeding {
         };
         let shared = Self {
             has_autopilot: seed.autopilot.is_some(),
-            board: Arc::new(Mutex::new(Board { own, ..Board::default() })),
+            state: Arc::new(Mutex::new(SeedState { own, ..SeedState::default() })),
         };
         let task = Task {
             config: config.clone(),
@@ -143,7 +155,9 @@ impl Seeding {
             join(task.find_leader(&first), task.manage_members()).await;
         });
         let abort = task.abort_handle();
-        driver.send(Request::Seed(SeedRequest::Own(task))).unwrap_or_else(|_| abort.abort());
+        if driver.send(Request::Seed(SeedRequest::Own(task))).is_err() {
+            abort.abort();
+        }
         Some(shared)
     }
 
@@ -162,23 +176,23 @@ impl Seeding {
 
     /// Stops or resumes asking to be added. Returns the previous setting.
     pub(crate) fn set_leaving(&self, is_leaving: bool) -> bool {
-        let mut board = self.lock();
-        board.own.wants_to_join &= !is_leaving;
-        std::mem::replace(&mut board.is_leaving, is_leaving)
+        let mut state = self.lock();
+        state.own.wants_to_join &= !is_leaving;
+        std::mem::replace(&mut state.is_leaving, is_leaving)
     }
 
     fn answer(&self, from: NodeId, theirs: Introduction) -> Introduction {
-        let mut board = self.lock();
-        board.hear(from, theirs);
-        Introduction { settles_caller: board.settled.contains(&from), ..board.own.clone() }
+        let mut state = self.lock();
+        state.hear(from, theirs);
+        Introduction { settles_caller: state.settled.contains(&from), ..state.own.clone() }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Board> {
-        self.board.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, SeedState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Board {
+impl SeedState {
     fn pending(&self, status: &Status, has_autopilot: bool) -> Option<&'static str> {
         if self.has_moved && !self.has_unseeded_leader {
             return Some(match self.own.address.is_empty() {
@@ -198,13 +212,14 @@ impl Board {
         self.foreign.remove(&node);
         let table = if self.own.is_related(&theirs) { &mut self.heard } else { &mut self.foreign };
         if table.len() < HEARD_MAX || table.contains_key(&node) {
-            table.insert(node, (Instant::now(), theirs));
+            table.insert(node, Heard { at: Instant::now(), introduction: theirs });
         }
     }
 
+    /// The nodes that were heard within the last two intervals.
     fn recent(&self, interval: Duration) -> impl Iterator<Item = (NodeId, &Introduction)> {
-        let recent = self.heard.iter().filter(move |(_, (at, _))| at.elapsed() <= 2 * interval);
-        recent.map(|(node, (_, theirs))| (*node, theirs))
+        let recent = self.heard.iter().filter(move |(_, heard)| heard.at.elapsed() <= 2 * interval);
+        recent.map(|(node, heard)| (*node, &heard.introduction))
     }
 }
 
@@ -217,16 +232,16 @@ impl Task {
                 result => break result.ok()?,
             }
         };
-        let board = &mut *self.shared.lock();
-        board.own.instance = overview.instance;
-        board.own.has_seen_cluster = overview.has_seen_cluster;
-        board.own.wants_to_join = !board.is_leaving && overview.status.availability != Availability::Ready;
-        board.has_moved = overview.address.as_ref().is_some_and(|recorded| *recorded != board.own.address);
-        board.was_voter |= board.is_settled && overview.status.voter;
+        let state = &mut *self.shared.lock();
+        state.own.instance = overview.instance;
+        state.own.has_seen_cluster = overview.has_seen_cluster;
+        state.own.wants_to_join = !state.is_leaving && overview.status.availability != Availability::Ready;
+        state.has_moved = overview.address.as_ref().is_some_and(|recorded| *recorded != state.own.address);
+        state.was_voter |= state.is_settled && overview.status.voter;
         let is_ready = overview.status.availability == Availability::Ready;
-        let unready = (!is_ready).then(|| board.unready_since.unwrap_or_else(Instant::now));
-        board.unready_since = unready;
-        board.is_settled &= match overview.status.availability {
+        let unready = (!is_ready).then(|| state.unready_since.unwrap_or_else(Instant::now));
+        state.unready_since = unready;
+        state.is_settled &= match overview.status.availability {
             Availability::Ready => true,
             Availability::NotMember => false,
             // A spare stays settled through an election.
@@ -237,31 +252,31 @@ impl Task {
                     })
             }
         };
-        board.own.leader = overview.status.leader.and_then(|leader| {
-            let heard = board.heard.get(&leader).map(|(_, theirs)| &theirs.address);
-            let own = (leader == self.config.node).then_some(&board.own.address);
+        state.own.leader = overview.status.leader.and_then(|leader| {
+            let heard = state.heard.get(&leader).map(|heard| &heard.introduction.address);
+            let own = (leader == self.config.node).then_some(&state.own.address);
             Some((leader, own.or(heard)?.clone()))
         });
-        self.report_pending(board, &overview.status);
+        self.report_pending(state, &overview.status);
         Some(overview)
     }
 
     /// Tells the engine what the node's health check sees.
-    fn report_pending(&self, board: &mut Board, status: &Status) {
-        let is_unsettled = board.pending(status, self.shared.has_autopilot).is_some();
-        if is_unsettled != board.reported_unsettled
+    fn report_pending(&self, state: &mut SeedState, status: &Status) {
+        let is_unsettled = state.pending(status, self.shared.has_autopilot).is_some();
+        if is_unsettled != state.reported_unsettled
             && self.driver.send(Request::Seed(SeedRequest::Unsettled(is_unsettled))).is_ok()
         {
-            board.reported_unsettled = is_unsettled;
+            state.reported_unsettled = is_unsettled;
         }
     }
 
-    /// A request that is refused is an event that is lost, or is repeated after the next search.
+    /// An overloaded engine may refuse the request. An event is then lost, and any other request is repeated after the next search.
     fn send(&self, request: SeedRequest) {
         let _ = self.driver.send(Request::Seed(request));
     }
 }
 
 const HEARD_MAX: usize = 1024;
-/// The intervals between the searches of a leader.
+/// How many of the seed's intervals pass between two searches of a leader.
 const LEADER_SEARCH: u32 = 30;

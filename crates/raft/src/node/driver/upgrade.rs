@@ -11,7 +11,7 @@ use crate::storage::StorageError;
 use crate::types::entry::Index;
 use crate::types::membership::Configuration;
 
-/// Outlasts the events, some of which come before a caller can subscribe.
+/// What an upgrade of the application has run into. Events report it too, but may come before a caller can subscribe.
 #[derive(Debug)]
 pub(crate) struct Findings(Mutex<Found>);
 
@@ -43,8 +43,11 @@ impl Findings {
         let known = &mut self.lock().dropped_fields;
         let count = known.len();
         known.extend(fields.iter().take(FIELDS_MAX - count).cloned());
-        (known.len() > count || (backup.is_some() && !fields.is_empty()))
-            .then(|| done(Completion::Report(Box::new(Event::FieldsDropped { fields, index, backup }))))
+        let is_news = known.len() > count || (backup.is_some() && !fields.is_empty());
+        if !is_news {
+            return None;
+        }
+        Some(done(Completion::Report(Box::new(Event::FieldsDropped { fields, index, backup }))))
     }
 
     pub(super) fn tried(&self, result: Result<u32, String>) -> EngineInput {
@@ -61,13 +64,14 @@ impl Findings {
     ) -> Result<Option<EngineInput>, ApplyError> {
         let again = snapshot.duplicate();
         applier.restore(snapshot)?;
-        let (Some(dropped), index) = (applier.state.drops.take(), applier.applied().index) else {
-            return Ok(None);
-        };
+        let Some(dropped) = applier.state.drops.take() else { return Ok(None) };
+        let index = applier.applied().index;
         let fields = Vec::from_iter(dropped.fields);
-        let backup =
-            snapshots.files().map(|files| files.keep_backup(index, &fields, &as_backup(again)?.to_bytes()));
-        Ok(self.dropped(fields, index, backup.transpose()?.flatten()))
+        let backup = match snapshots.files() {
+            Some(files) => files.keep_backup(index, &fields, &as_backup(again)?.to_bytes())?,
+            None => None,
+        };
+        Ok(self.dropped(fields, index, backup))
     }
 }
 

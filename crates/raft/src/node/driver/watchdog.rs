@@ -29,7 +29,9 @@ pub(super) struct Reservation(Option<&'static AtomicUsize>);
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        self.0.inspect(|reserved| _ = reserved.fetch_sub(1, Relaxed));
+        if let Some(reserved) = self.0 {
+            reserved.fetch_sub(1, Relaxed);
+        }
     }
 }
 
@@ -40,17 +42,17 @@ static RESERVED: AtomicUsize = AtomicUsize::new(0);
 impl Watchdog {
     pub(super) fn new(wake_engine: impl Fn() + Send + Sync + 'static) -> Self {
         let runtime = Handle::current();
-        let wake_engine = Box::new(wake_engine);
-        Self((runtime.runtime_flavor() != RuntimeFlavor::CurrentThread).then(|| {
-            let workers = runtime.metrics().num_workers();
-            Arc::new(Watched {
-                is_busy: false.into(),
-                is_queued: false.into(),
-                runtime,
-                workers,
-                wake_engine,
-            })
-        }))
+        if runtime.runtime_flavor() == RuntimeFlavor::CurrentThread {
+            return Self(None);
+        }
+        let workers = runtime.metrics().num_workers();
+        Self(Some(Arc::new(Watched {
+            is_busy: false.into(),
+            is_queued: false.into(),
+            runtime,
+            workers,
+            wake_engine: Box::new(wake_engine),
+        })))
     }
 
     /// Reserves this worker for application code, unless that could leave the runtime without a free one. A runtime with
@@ -141,7 +143,9 @@ fn watch() {
             return;
         }
         drop(queue);
-        due.iter().filter_map(Weak::upgrade).for_each(|watched| watched.check());
+        for watched in due.iter().filter_map(Weak::upgrade) {
+            watched.check();
+        }
     }
 }
 

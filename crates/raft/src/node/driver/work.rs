@@ -72,8 +72,12 @@ impl Quota {
     }
 
     pub(super) fn release<'a>(&self, replies: impl IntoIterator<Item = &'a Reply>) {
-        let (count, bytes) =
-            replies.into_iter().fold((0, 0), |(count, bytes), reply| (count + 1, bytes + reply.bytes));
+        let mut count = 0;
+        let mut bytes = 0;
+        for reply in replies {
+            count += 1;
+            bytes += reply.bytes;
+        }
         self.subtract(count, bytes);
     }
 
@@ -131,16 +135,24 @@ pub(crate) enum Job {
     /// A read and its deadline.
     Read(ReadJob, Time),
     TakeSnapshot,
+    /// Makes an on-disk state machine's commits durable, so that the log can be compacted.
     Sync,
     /// A flush has finished, and this tells the engine.
     Flushed(Box<EngineInput>),
+    /// Hashes the state, for the comparison of the replicas.
     Digest,
     Backup(Vec<Instance>, History, BackupJob),
+    /// Replaces the state with the snapshot that the storage's thread is opening.
     Restore(oneshot::Receiver<Result<SnapshotReader, ApplyError>>),
+    /// Verifies the next part of an on-disk state machine.
     Scrub,
-    KeepState(Vec<Instance>),
-    BackUpState(Vec<Instance>),
+    /// Backs up a state that a majority contradicts. It has the cluster's lineage.
+    BackUpContradicted(Vec<Instance>),
+    /// Backs up a state that an operator has decided against. It has the cluster's lineage.
+    BackUpOverruled(Vec<Instance>),
+    /// Has the file of idle sessions written again, because it may be corrupt.
     RewriteSessions,
+    /// Empties the change feed of a quarantined node.
     DropEvents,
     TryMigration,
     NoteDataRead,
@@ -148,20 +160,20 @@ pub(crate) enum Job {
     StampedTerm(oneshot::Sender<crate::types::entry::Term>),
 }
 
-/// A non-blocking counting semaphore.
+/// Limits the number of pending reads. It is a counting semaphore that never waits.
 #[derive(Debug)]
-pub(crate) struct Gauge {
+pub(crate) struct ReadLimit {
     used: Arc<AtomicUsize>,
     max: usize,
 }
 
-/// A share of a [`Gauge`], given back on drop.
+/// A share of a [`ReadLimit`], given back on drop.
 #[derive(Debug)]
 pub(crate) struct Permit {
     used: Arc<AtomicUsize>,
 }
 
-impl Gauge {
+impl ReadLimit {
     pub(crate) fn new(max: usize) -> Self {
         Self { used: Arc::new(AtomicUsize::new(0)), max }
     }
@@ -186,8 +198,14 @@ impl Drop for Permit {
 
 /// A slab of pending calls. An ID combines a slot and its generation.
 pub(crate) struct Waiting<T> {
-    slots: Vec<(u32, Option<T>)>,
+    slots: Vec<WaitingSlot<T>>,
     free: Vec<u32>,
+}
+
+struct WaitingSlot<T> {
+    /// Counts the slot's uses, so that a late answer to an earlier call does not reach the current one.
+    generation: u32,
+    waiter: Option<T>,
 }
 
 impl<T> Waiting<T> {
@@ -198,13 +216,14 @@ impl<T> Waiting<T> {
     /// Stores a call and returns its ID.
     pub(crate) fn insert(&mut self, waiter: T) -> u64 {
         let slot = self.free.pop().unwrap_or_else(|| {
-            self.slots.push((0, None));
+            self.slots.push(WaitingSlot { generation: 0, waiter: None });
             (self.slots.len() - 1) as u32
         });
-        let (uses, kept) = &mut self.slots[slot as usize];
-        *uses = uses.wrapping_add(1);
-        *kept = Some(waiter);
-        u64::from(*uses) << 32 | u64::from(slot)
+        let entry = &mut self.slots[slot as usize];
+        debug_assert!(entry.waiter.is_none(), "a free slot holds no call");
+        entry.generation = entry.generation.wrapping_add(1);
+        entry.waiter = Some(waiter);
+        u64::from(entry.generation) << 32 | u64::from(slot)
     }
 
     /// Call it only while the engine holds no ID, because IDs start again.
@@ -216,17 +235,17 @@ impl<T> Waiting<T> {
 
     pub(crate) fn remove_all(&mut self) -> Vec<T> {
         self.free = (0..self.slots.len() as u32).collect();
-        self.slots.iter_mut().filter_map(|(_, kept)| kept.take()).collect()
+        self.slots.iter_mut().filter_map(|entry| entry.waiter.take()).collect()
     }
 
     /// Removes a call. Returns `None` for a stale ID.
     pub(crate) fn remove(&mut self, id: u64) -> Option<T> {
         let slot = id as u32;
-        let (uses, kept) = self.slots.get_mut(slot as usize)?;
-        if u64::from(*uses) != id >> 32 {
+        let entry = self.slots.get_mut(slot as usize)?;
+        if u64::from(entry.generation) != id >> 32 {
             return None;
         }
-        let waiter = kept.take()?;
+        let waiter = entry.waiter.take()?;
         self.free.push(slot);
         Some(waiter)
     }

@@ -49,7 +49,11 @@ thread_local! {
 
 /// Calls `add` only while this thread applies a batch for a node.
 pub(crate) fn with_emitted(add: impl FnOnce(&mut Emitted)) {
-    EMITTED.with_borrow_mut(|emitted| emitted.as_mut().map(add));
+    EMITTED.with_borrow_mut(|emitted| {
+        if let Some(emitted) = emitted {
+            add(emitted);
+        }
+    });
 }
 
 /// Runs `apply`, and returns the events that it has emitted.
@@ -114,6 +118,7 @@ struct State {
     deferred: VecDeque<Deferred>,
     /// The cost of both.
     bytes: usize,
+    /// The buffer has all events from this index on.
     first: Index,
     progress: Option<(Index, Bytes)>,
     is_closed: bool,
@@ -137,7 +142,8 @@ impl Buffer {
 
     pub(crate) fn publish(&self, Emitted { mut records, mut deferred }: Emitted, applied: Index) {
         if records.is_empty() && deferred.is_empty() {
-            return self.applied.store(applied, Ordering::Release);
+            self.applied.store(applied, Ordering::Release);
+            return;
         }
         let state = &mut *self.lock();
         if let Some(record) = records.iter().rfind(|record| record.is_progress) {
@@ -230,6 +236,7 @@ impl Buffer {
         }
     }
 
+    /// How many quarters of `bytes_max` have been published so far.
     fn quarter(&self, state: &State) -> u64 {
         state.published / self.bytes_max.div_ceil(4).max(1) as u64
     }

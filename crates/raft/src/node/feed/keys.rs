@@ -1,3 +1,5 @@
+//! The range of keys that a subscription follows.
+
 use bytes::Bytes;
 
 /// A set of keys: one key, a prefix or a range, in bytewise order. Text and bytes convert to one key.

@@ -1,3 +1,5 @@
+//! How a state machine emits the events of the change feed.
+
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

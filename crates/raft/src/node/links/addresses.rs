@@ -35,7 +35,11 @@ pub(crate) fn check_change(
     let mut unaddressed = Vec::new();
     for (node, address) in change.addresses().filter(|(node, _)| !is_unused(*node)) {
         match check(links, node, address) {
-            Err(entry) if address.is_empty() => unaddressed.extend((!is_listed(node)).then_some(entry)),
+            Err(entry) if address.is_empty() => {
+                if !is_listed(node) {
+                    unaddressed.push(entry);
+                }
+            }
             checked => checked?,
         }
     }

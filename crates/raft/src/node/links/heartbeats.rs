@@ -94,12 +94,12 @@ impl Heartbeats {
         for (node, peer) in self.lock().iter_mut() {
             peer.since_sent += 1;
             peer.since_heard = peer.since_heard.saturating_add(1);
-            if !peer.batch.is_empty()
-                || peer.since_sent >= if peer.is_down { TICKS * DOWN_BACKOFF } else { TICKS }
-            {
+            let interval = if peer.is_down { TICKS * DOWN_BACKOFF } else { TICKS };
+            if !peer.batch.is_empty() || peer.since_sent >= interval {
                 batches.push((*node, peer.take()));
             }
-            if peer.since_heard > timeout && !std::mem::replace(&mut peer.is_down, true) {
+            if peer.since_heard > timeout && !peer.is_down {
+                peer.is_down = true;
                 silent.push(*node);
             }
         }

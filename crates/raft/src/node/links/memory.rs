@@ -1,3 +1,5 @@
+//! Links between the nodes of one process, with partitions for tests.
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -1,3 +1,5 @@
+//! Links over a `Transport`. All groups of a process share one protocol registration, and each group has a channel.
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -83,10 +85,17 @@ struct Groups {
     router: Arc<Router>,
     /// Whether the task that sends the coalesced heartbeats was started.
     coalesces: AtomicBool,
-    /// The peers whose address a group has set: that group unless there were several, and the latest address.
-    addressed: RwLock<BTreeMap<NodeId, (Option<u64>, String)>>,
+    /// The peers whose address a group has set.
+    addressed: RwLock<BTreeMap<NodeId, PeerAddress>>,
     /// The task that follows the transport's events. Dropping the set ends it.
     strangers: OnceLock<JoinSet<()>>,
+}
+
+#[derive(Clone)]
+struct PeerAddress {
+    /// The group that has set it, or `None` if several have.
+    set_by: Option<u64>,
+    address: String,
 }
 
 impl Groups {
@@ -98,7 +107,9 @@ impl Groups {
             self.network.transport().events(),
             move |dialled, found| {
                 let inboxes = router.inboxes.read().unwrap_or_else(PoisonError::into_inner);
-                inboxes.values().for_each(|inbox| inbox.0.notify(EngineInput::Stranger { dialled, found }));
+                for inbox in inboxes.values() {
+                    inbox.0.notify(EngineInput::Stranger { dialled, found });
+                }
             },
         ));
         task
@@ -108,8 +119,10 @@ impl Groups {
     #[cold]
     fn restore_address(&self, node: NodeId) {
         let address = self.addressed.read().unwrap_or_else(PoisonError::into_inner).get(&node).cloned();
-        // The transport has accepted this address before.
-        let _ = address.map(|(_, address)| self.network.transport().set_peer_address(node, &address));
+        if let Some(PeerAddress { address, .. }) = address {
+            // The transport has accepted this address before.
+            let _ = self.network.transport().set_peer_address(node, &address);
+        }
     }
 
     fn send_batches(&self, batches: impl IntoIterator<Item = (NodeId, Bytes)>) {
@@ -125,7 +138,9 @@ async fn send_heartbeats(groups: Weak<Groups>, tick: Duration, timeout: Duration
     while let Some(groups) = groups.upgrade() {
         let (batches, silent) = groups.router.heartbeats.tick(timeout);
         groups.send_batches(batches);
-        silent.into_iter().for_each(|node| groups.router.announce(node));
+        for node in silent {
+            groups.router.announce(node);
+        }
         drop(groups);
         tokio::time::sleep(tick).await;
     }
@@ -227,7 +242,9 @@ impl Links for TransportLinks {
                 self.group
             )));
         }
-        self.groups.0.router.heartbeats.down().into_iter().for_each(|node| inbox.liveness(node, false));
+        for node in self.groups.0.router.heartbeats.down() {
+            inbox.liveness(node, false);
+        }
         inbox.0.attach(&self.groups.0.network);
         inboxes.insert(self.group, inbox);
         self.groups.0.strangers.get_or_init(|| self.groups.0.follow_strangers());
@@ -258,9 +275,9 @@ impl Links for TransportLinks {
         let (header, slices) = wire::encode_envelope(&envelope);
         let groups = &self.groups.0;
         if envelope.pulse() != Pulse::None && groups.coalesces.load(Ordering::Relaxed) {
-            groups.send_batches(
-                groups.router.heartbeats.push(to, self.group, &header).map(|batch| (to, batch)),
-            );
+            if let Some(full_batch) = groups.router.heartbeats.push(to, self.group, &header) {
+                groups.send_batches([(to, full_batch)]);
+            }
             return Ok(());
         }
         let body = Body::with_slices(header, slices);
@@ -277,9 +294,13 @@ impl Links for TransportLinks {
         match self.groups.0.network.transport().set_peer_address(node, address) {
             Ok(()) => {
                 let mut addressed = self.groups.0.addressed.write().unwrap_or_else(PoisonError::into_inner);
-                let (group, known) = addressed.entry(node).or_insert((Some(self.group), String::new()));
-                group.take_if(|group| *group != self.group);
-                address.clone_into(known);
+                let known = addressed
+                    .entry(node)
+                    .or_insert(PeerAddress { set_by: Some(self.group), address: String::new() });
+                if known.set_by != Some(self.group) {
+                    known.set_by = None;
+                }
+                address.clone_into(&mut known.address);
             }
             Err(AddressError::Unsupported) => {}
             Err(error) => tracing::warn!(
@@ -298,9 +319,11 @@ impl Links for TransportLinks {
 
     fn knows_peer(&self, node: NodeId) -> bool {
         let Groups { network, addressed, .. } = &*self.groups.0;
-        network.transport().has_peer_address(node)
-            && addressed.read().unwrap_or_else(PoisonError::into_inner).get(&node).map(|(group, _)| *group)
-                != Some(Some(self.group))
+        if !network.transport().has_peer_address(node) {
+            return false;
+        }
+        let addressed = addressed.read().unwrap_or_else(PoisonError::into_inner);
+        addressed.get(&node).is_none_or(|known| known.set_by != Some(self.group))
     }
 
     fn transport_links(&self) -> Option<TransportLinks> {
@@ -350,7 +373,9 @@ impl Router {
     fn announce(&self, node: NodeId) {
         let mut inboxes = self.inboxes.write().unwrap_or_else(PoisonError::into_inner);
         let is_up = !self.heartbeats.down().contains(&node);
-        inboxes.values_mut().for_each(|inbox| inbox.liveness(node, is_up));
+        for inbox in inboxes.values_mut() {
+            inbox.liveness(node, is_up);
+        }
     }
 
     fn route(&self, from: NodeId, group: u64, body: Bytes) -> Result<(), WireError> {

@@ -1,3 +1,5 @@
+//! The backup format, and the restore of a backup into an empty storage.
+
 use std::io::Write as _;
 use std::path::Path;
 use std::{fmt, fs};
@@ -192,10 +194,19 @@ pub(super) fn fill(
         storage.write(&Write { hard_state: Some(state), ..Write::default() }).and_then(|()| storage.sync())
     };
     // After a crash from here on, no node starts empty. After an error, the caller decides.
-    record(new_cluster(owner, String::new(), recovered.store, EntryId::ZERO, Vec::new(), None)?.0)?;
-    files.as_deref().map(import::clear).transpose()?;
-    let Backup { last, lineage, data, .. } =
-        read(files.as_deref()).inspect_err(|_| drop(record(recovered.hard_state)))?;
+    let (restoring, _) = new_cluster(owner, String::new(), recovered.store, EntryId::ZERO, Vec::new(), None)?;
+    record(restoring)?;
+    if let Some(files) = &files {
+        import::clear(&**files)?;
+    }
+    let Backup { last, lineage, data, .. } = match read(files.as_deref()) {
+        Ok(backup) => backup,
+        Err(error) => {
+            // The storage is still empty. If this write fails too, a node refuses to start until the restore is repeated.
+            let _ = record(recovered.hard_state);
+            return Err(error);
+        }
+    };
     let (hard, membership) = new_cluster(owner, String::new(), recovered.store, last, lineage, None)?;
     record(hard)?;
     let snapshot = Some(Snapshot { meta: SnapshotMeta { last, membership }, data });

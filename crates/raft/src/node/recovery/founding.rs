@@ -68,13 +68,13 @@ impl Founding {
             revision: Some(Revision { since: 0, application: self.application_version }),
             ..Configuration::default()
         };
-        let data = match storage.snapshot_files().filter(|_| self.state.len() > PART_BYTES) {
-            Some(files) => {
+        let data = match storage.snapshot_files() {
+            Some(files) if self.state.len() > PART_BYTES => {
                 import::clear(&*files)?;
                 let parts = self.state.chunks(PART_BYTES).map(|part| self.state.slice_ref(part));
                 import::store(&*files, FIRST, parts.map(Ok::<_, StorageError>))?
             }
-            None => self.state,
+            _ => self.state,
         };
         let meta = SnapshotMeta { last: FIRST, membership: configuration.to_membership() };
         storage.write(&Write {

@@ -60,7 +60,8 @@ impl Replica {
     pub fn read(mut storage: impl Storage, verify: bool) -> Result<Self, StorageError> {
         let recovered = storage.recover()?;
         let configuration = recovered.latest_membership().map(configuration).transpose()?.unwrap_or_default();
-        let (has_snapshot_data, snapshot_damage) = read_snapshot(&mut storage, &recovered, verify)?;
+        let SnapshotCheck { has_data: has_snapshot_data, damage: snapshot_damage } =
+            read_snapshot(&mut storage, &recovered, verify)?;
         let files = storage.snapshot_files();
         let poison = files.as_deref().and_then(|files| recorded_poison(files).ok()?);
         let files = files.map(|files| files.list()).transpose()?.unwrap_or_default();
@@ -68,6 +69,7 @@ impl Replica {
         let node = owner(&recovered);
         let identity = Identity::read(&recovered.hard_state).unwrap_or_default();
         let sets = [&configuration.voters, &configuration.outgoing];
+        // This node votes if a voter set binds it to this store. A wrapper may have changed the ID's upper half.
         let bound = sets.iter().filter_map(|voters| *voters.get(node?)?);
         let mut differences = bound.map(|store| store.get() ^ identity.store(recovered.store).get());
         let tag = differences.find(|bits| *bits as u64 == 0).map(|bits| (bits >> 64) as u64);
@@ -147,35 +149,41 @@ impl Replica {
     }
 }
 
-/// Returns false if the snapshot's data was left to a database, and any corruption of its parts.
+struct SnapshotCheck {
+    /// False if the snapshot's data was left to a database.
+    has_data: bool,
+    /// The corruption in one of its parts.
+    damage: Option<String>,
+}
+
+/// Opens the snapshot, and with `verify` reads all its parts.
 fn read_snapshot(
     storage: &mut dyn Storage,
     recovered: &Recovered,
     verify: bool,
-) -> Result<(bool, Option<String>), StorageError> {
-    let Some(meta) = recovered.snapshot.clone() else { return Ok((true, None)) };
-    match Snapshots::new(storage.snapshot_files(), BootId::default(), 0).open(meta, storage) {
-        Ok(mut reader) if verify => {
-            // The reader keeps its error for `finish`.
-            let _ = io::copy(&mut reader, &mut io::sink());
-            let read = reader.finish();
-            match &read {
-                Err(error @ (StorageError::Damaged(what) | StorageError::Failed(what)))
-                    if error.is_corruption() =>
-                {
-                    Ok((true, Some(what.to_string())))
-                }
-                _ => read.map(|()| (true, None)),
-            }
+) -> Result<SnapshotCheck, StorageError> {
+    let intact = SnapshotCheck { has_data: true, damage: None };
+    let Some(meta) = recovered.snapshot.clone() else { return Ok(intact) };
+    let mut reader = match Snapshots::new(storage.snapshot_files(), BootId::default(), 0).open(meta, storage)
+    {
+        Ok(reader) if verify => reader,
+        Ok(_) => return Ok(intact),
+        Err(ApplyError::Storage(error)) => return Err(error),
+        Err(_) => return Ok(SnapshotCheck { has_data: false, damage: None }),
+    };
+    // The reader keeps its error for `finish`.
+    let _ = io::copy(&mut reader, &mut io::sink());
+    let Err(error) = reader.finish() else { return Ok(intact) };
+    match &error {
+        StorageError::Damaged(what) | StorageError::Failed(what) if error.is_corruption() => {
+            Ok(SnapshotCheck { has_data: true, damage: Some(what.clone()) })
         }
-        Ok(_) => Ok((true, None)),
-        Err(ApplyError::Storage(error)) => Err(error),
-        Err(_) => Ok((false, None)),
+        _ => Err(error),
     }
 }
 
 fn owner(recovered: &Recovered) -> Option<NodeId> {
-    // The refusal of a node names the candidates. At most one of these two is the owner.
+    // `check_owner` names the owner only when it refuses a node. It refuses at least one of any two IDs.
     [0, 1].into_iter().find_map(|node| match Identity::check_owner(recovered, NodeId::new(node)) {
         Err(Misconfiguration::WrongNode { owners, .. }) if owners.len() == 1 => Some(owners[0]),
         _ => None,

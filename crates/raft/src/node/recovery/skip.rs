@@ -42,8 +42,8 @@ pub fn skip(
     let recovered = storage.recover()?;
     Identity::check_owner(&recovered, node)?;
     let current = configuration(recovered.latest_membership().ok_or(RecoveryError::Empty)?)?;
-    if let Some(files) = storage.snapshot_files().filter(|_| !is_forced) {
-        if recorded_poison(&*files)? != Some((index, index)) {
+    if let Some(files) = storage.snapshot_files() {
+        if !is_forced && recorded_poison(&*files)? != Some((index, index)) {
             return Err(refused(
                 "this node has not stopped at it; start the node, and use the entry that its error names",
             ));
@@ -59,7 +59,8 @@ pub fn skip(
         .id;
     entries[0].payload = without_command(&entries[0].payload).ok_or(refused("it is not a command"))?;
 
-    // No other log of this cluster can have the entry. A new instance for each skip would soon forget the clients' instance.
+    // If no other log of this cluster can have the entry, the cluster instance stays. A configuration keeps only a few
+    // predecessors, so a new instance for each skip would soon lose the one that the clients know.
     let joined = Identity::read(&recovered.hard_state).and_then(|identity| identity.instance);
     let is_alone =
         current.members.keys().eq([&node]) && (current.version < index || !current.predecessors.is_empty());

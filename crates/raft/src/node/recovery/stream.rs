@@ -189,7 +189,11 @@ fn write_checksummed(
         .and_then(|()| out.flush());
     let (Output { file, checksum, failure, .. }, _) = out.into_parts();
     // The file's failure is the cause of the state machine's error, and must not pass if that ignored it.
-    failure.map_or(Ok(()), Err).map_err(|failure| failure.map_or(ReadError::Stopped.into(), failed))?;
+    match failure {
+        Some(Failure::File(error)) => return Err(failed(error)),
+        Some(Failure::Cancelled) => return Err(ReadError::Stopped.into()),
+        None => {}
+    }
     written.map_err(|error| BackupError::Unencodable(error.to_string()))?;
     file.write_all(&checksum.to_le_bytes()).map_err(failed)
 }
@@ -198,16 +202,25 @@ struct Output<'a> {
     file: &'a mut dyn Write,
     checksum: u32,
     is_wanted: &'a dyn Fn() -> bool,
-    /// The file's error, or `Some(None)` if the backup was given up.
-    failure: Option<Option<io::Error>>,
+    failure: Option<Failure>,
+}
+
+/// Why an [`Output`] takes no more bytes.
+enum Failure {
+    File(io::Error),
+    /// The caller has left, or the node has stopped.
+    Cancelled,
 }
 
 impl Write for Output<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let bytes = &bytes[..bytes.len().min(BUFFER_BYTES)];
         if self.failure.is_none() {
-            self.failure =
-                if (self.is_wanted)() { self.file.write_all(bytes).err().map(Some) } else { Some(None) };
+            self.failure = if (self.is_wanted)() {
+                self.file.write_all(bytes).err().map(Failure::File)
+            } else {
+                Some(Failure::Cancelled)
+            };
         }
         if self.failure.is_some() {
             return Err(io::Error::other("the backup has failed or was cancelled"));

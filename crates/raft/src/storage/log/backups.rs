@@ -10,7 +10,9 @@ use quorate_wal::{Disk, File, Open};
 use crate::storage::streams::WriteBackup;
 use crate::types::entry::Index;
 
-/// Beyond the limit for the same fields it replaces the newest backup, because only the oldest may have the data.
+/// Stores the backup of a snapshot from which `fields` are dropped, and returns the file's name.
+///
+/// At the limit for the same fields, it replaces the newest backup, because only the oldest may still have their data.
 pub(super) fn keep(
     disk: &impl Disk,
     group: u64,
@@ -23,14 +25,15 @@ pub(super) fn keep(
         fields.iter().take(FIELDS_MAX).map(|field| field.chars().take(FIELD_CHARS_MAX).map(portable));
     let label = String::from_iter(labels.flat_map(|field| std::iter::once('+').chain(field)));
     let name = |index| format!("{PREFIX}{group}-{index}{label}.backup");
-    let kept = Vec::from_iter(list(disk, group)?.into_iter().filter(|it| it.1 == label).map(|it| it.0));
+    let same_fields = list(disk, group)?.into_iter().filter(|(_, other)| *other == label);
+    let kept = Vec::from_iter(same_fields.map(|(index, _)| index));
     if !kept.contains(&index) {
         let temporary = format!("{PREFIX}{group}-partial");
         let file = disk.open(&temporary, Open::Empty)?;
         file.write_at(backup, 0).and_then(|()| file.sync())?;
         drop(file);
         disk.rename(&temporary, &name(index))?;
-        if let Some(newest) = kept.iter().max().filter(|_| kept.len() >= BACKUPS_MAX) {
+        if let (true, Some(newest)) = (kept.len() >= BACKUPS_MAX, kept.iter().max()) {
             disk.remove(&name(*newest))?;
         }
     }

@@ -1,3 +1,5 @@
+//! The atomically replaced files beside the WAL, which hold the parts of snapshots. `quorate-wal` calls them sealed.
+
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use bytes::Bytes;

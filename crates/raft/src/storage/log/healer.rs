@@ -50,8 +50,9 @@ impl<D: Disk> Healer<D> {
             self.move_files(setting_aside.ok_or_else(lost)?)?;
         }
         let mut wal = Wal::with_disk(self.disk.clone(), self.config.clone()).map_err(opening)?;
-        for (&group, identity) in self.groups().iter().filter(|_| setting_aside.is_some()) {
-            if wal.state(StreamId::new(group)).is_none() {
+        for (&group, identity) in self.groups() {
+            // In a replacement, each group gets a new store ID. The old store's votes are lost, so the node must not vote as it.
+            if setting_aside.is_some() && wal.state(StreamId::new(group)).is_none() {
                 let hard = identity.replacement(self.disk.random().map_err(io_failed)? as u64);
                 let state = encode_state(&hard, EntryId::ZERO);
                 wal.set_state(StreamId::new(group), &state).and_then(|()| wal.write()).map_err(failed)?;
@@ -102,9 +103,11 @@ impl<D: Disk> Healer<D> {
             return Ok(());
         }
         self.identities.voters.insert(group, voters);
-        // They are only a hint, and the scrub writes the file again.
-        self.refresh()
-            .or_else(|error| if matches!(error, StorageError::Full(_)) { Ok(()) } else { Err(error) })
+        match self.refresh() {
+            // The voters are only a hint, and the scrub writes the file again.
+            Err(StorageError::Full(_)) => Ok(()),
+            result => result,
+        }
     }
 
     /// Rewrites the file of identities if it is outdated or corrupt.
@@ -152,7 +155,9 @@ fn identities(
     let mut groups = BTreeMap::new();
     for (stream, state) in states {
         let hard = state.map(decode_state).transpose().map_err(|error| damaged("the hard state", error))?;
-        groups.extend(hard.and_then(|(hard, _)| Some((stream.get(), recorded(&hard)?))));
+        if let Some(identity) = hard.and_then(|(hard, _)| recorded(&hard)) {
+            groups.insert(stream.get(), identity);
+        }
     }
     Ok(groups)
 }

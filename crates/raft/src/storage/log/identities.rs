@@ -26,7 +26,7 @@ pub(super) struct Identities {
 /// What the file keeps of a group's hard state.
 pub(super) fn recorded(hard: &HardState) -> Option<Identity> {
     let Identity { node, instance, fenced, .. } = Identity::read(hard).unwrap_or_default();
-    let identity = Identity { node, instance: instance.filter(|_| !fenced), ..Identity::default() };
+    let identity = Identity { node, instance: if fenced { None } else { instance }, ..Identity::default() };
     (instance.is_some() || hard.term > 0).then_some(identity)
 }
 
@@ -61,9 +61,10 @@ impl Identities {
         out.put_u32_le(self.setting_aside.unwrap_or(0));
         for (group, identity) in &self.groups {
             let voters = self.voters.get(group).cloned().unwrap_or_default();
-            let head =
-                [*group, identity.node.get(), Instance::encode(identity.instance), voters.len() as u64];
-            head.into_iter().for_each(|word| out.put_u64_le(word));
+            out.put_u64_le(*group);
+            out.put_u64_le(identity.node.get());
+            out.put_u64_le(Instance::encode(identity.instance));
+            out.put_u64_le(voters.len() as u64);
             for (node, address) in voters {
                 out.put_u64_le(node.get());
                 out.put_u64_le(address.len() as u64);

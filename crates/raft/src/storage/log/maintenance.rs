@@ -31,8 +31,14 @@ struct Work<D: Disk> {
     /// What the scrub has found in the segments. It ends when they are retired.
     scrubbed: Option<String>,
     was_damaged: bool,
-    /// Until when each group's confirmation holds, and whether its node has stopped using the log.
-    confirmations: BTreeMap<u64, (Duration, bool)>,
+    confirmations: BTreeMap<u64, Confirmation>,
+}
+
+/// A leader's word that one group has a quorum without this log.
+struct Confirmation {
+    valid_until: Duration,
+    /// Whether the group's node has stopped using the log.
+    is_suspended: bool,
 }
 
 struct Pass<D: Disk> {
@@ -95,7 +101,8 @@ impl<D: Disk> Maintenance for Maintainer<D> {
 
     fn confirm(&self, group: u64, is_suspended: bool, valid_for: Duration) -> Result<bool, StorageError> {
         lock(&self.work).as_mut().map_or(Ok(false), |work| {
-            work.confirmations.insert(group, (work.now.saturating_add(valid_for), is_suspended));
+            let valid_until = work.now.saturating_add(valid_for);
+            work.confirmations.insert(group, Confirmation { valid_until, is_suspended });
             work.replace_if_confirmed()
         })
     }
@@ -106,7 +113,7 @@ impl<D: Disk> Work<D> {
         self.device
             .files
             .with(|sealed| sealed.check().map_err(failed))
-            .inspect_err(|error| self.device.note(error))
+            .inspect_err(|error| self.device.note_corruption(error))
     }
 
     fn damage(&self) -> Option<String> {
@@ -135,11 +142,16 @@ impl<D: Disk> Work<D> {
         }
         let Some(pass) = &mut self.pass else { return Ok(()) };
         if pass.scrub.step(STEP_BYTES)? {
-            self.scrubbed.take_if(|_| pass.is_clean);
+            if pass.is_clean {
+                self.scrubbed = None;
+            }
+            // The scrub runs for at most a tenth of the time.
             self.next_pass = Some(self.now.saturating_add(interval.max((self.now - pass.began) * 9)));
             self.pass = None;
-            // The next pass tries again.
-            let _ = self.device.healer.as_ref().map(|healer| lock(healer).refresh());
+            if let Some(healer) = &self.device.healer {
+                // After a failure, the next pass tries again.
+                let _ = lock(healer).refresh();
+            }
         }
         Ok(())
     }
@@ -157,13 +169,19 @@ impl<D: Disk> Work<D> {
             findings.snapshot = Some((group, text));
             return;
         }
-        self.pass.iter_mut().for_each(|pass| pass.is_clean = false);
+        if let Some(pass) = &mut self.pass {
+            pass.is_clean = false;
+        }
         self.scrubbed = Some(text);
         // A failure stops the WAL or, on a full disk, leaves the segment to the next pass.
         findings.has_abandoned_segment =
             lock(&self.device.wal).as_mut().is_ok_and(|wal| wal.abandon_segment(file).unwrap_or(false));
     }
 
+    /// Replaces a corrupt WAL in two steps, and returns whether the log is sound.
+    ///
+    /// Once each group has a quorum without the log, no acknowledged write depends on it, and it fails all calls. Once each
+    /// group's node has also stopped using it, its files are set aside.
     fn replace_if_confirmed(&mut self) -> Result<bool, StorageError> {
         let checked = self.check();
         let (Some(cause), Some(healer)) = (self.damage(), &self.device.healer) else {
@@ -173,14 +191,14 @@ impl<D: Disk> Work<D> {
         let mut wal = lock(&self.device.wal);
         let mut healer = lock(healer);
         let number = healer.next_number(&cause)?;
-        self.confirmations.retain(|_, (until, _)| *until >= self.now);
+        self.confirmations.retain(|_, confirmation| confirmation.valid_until >= self.now);
         if !healer.groups().keys().all(|group| self.confirmations.contains_key(group)) {
             return Ok(false);
         }
         self.pass = None;
         self.scrubbed = None;
         self.device.install(&mut wal, Err(StorageError::corruption(cause)));
-        if !self.confirmations.values().all(|(_, is_suspended)| *is_suspended) {
+        if !self.confirmations.values().all(|confirmation| confirmation.is_suspended) {
             return Ok(false);
         }
         self.confirmations.clear();

@@ -12,11 +12,11 @@ use crate::types::entry::EntryId;
 impl<D: Disk> Log<D> {
     pub(super) fn recover_from(&mut self, wal: &mut quorate_wal::Log<D>) -> Result<Recovered, StorageError> {
         let names = self.snapshot_names(wal)?;
-        self.read = match names.last() {
+        self.cached_snapshot = match names.last() {
             Some((last, name)) => Some(self.read_snapshot(wal, *last, name)?),
             None => None,
         };
-        self.snapshot = self.read.as_ref().map(|snapshot| snapshot.meta.clone());
+        self.snapshot = self.cached_snapshot.as_ref().map(|snapshot| snapshot.meta.clone());
         let mut floor = EntryId::ZERO;
         if let Some(state) = wal.state(self.stream()) {
             (self.hard, floor) = decode_state(state).map_err(|error| damaged("the hard state", error))?;

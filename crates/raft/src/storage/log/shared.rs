@@ -1,3 +1,5 @@
+//! What the groups of one log share: the WAL, its maintenance, and the record of which handle owns each group.
+
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -61,8 +63,8 @@ impl<D: Disk> Device<D> {
         }
     }
 
-    pub(super) fn note(&self, error: &StorageError) {
-        if let Some(cause) = error.corrupt_data().filter(|_| self.healer.is_some()) {
+    pub(super) fn note_corruption(&self, error: &StorageError) {
+        if let (Some(_), Some(cause)) = (&self.healer, error.corrupt_data()) {
             lock(&self.damage).get_or_insert_with(|| cause.to_owned());
         }
     }

@@ -69,7 +69,9 @@ pub(super) fn check(config: &Config) -> Result<(), Violation> {
     Rule::new("must be 1 or 2", "1 or 2").require(matches!(version, 1 | 2), "format_version", version)?;
     Rule::new("must be 0 or 1", "0 or 1").require(revision <= 1, "format_revision", revision)?;
     check_timing(config)?;
-    config.seed.as_ref().map_or(Ok(()), |seed| check_seed(config, seed))?;
+    if let Some(seed) = &config.seed {
+        check_seed(config, seed)?;
+    }
     let limits = [
         (config.command_bytes_max, "command_bytes_max"),
         (config.proposals_max, "proposals_max"),
@@ -89,10 +91,12 @@ pub(super) fn check(config: &Config) -> Result<(), Violation> {
         nonzero(limit, field)?;
     }
     nonzero(config.clock_skew_max, "clock_skew_max")?;
-    config
-        .divergence_check_interval
-        .map_or(Ok(()), |interval| nonzero(interval, "divergence_check_interval"))?;
-    config.scrub_interval.map_or(Ok(()), |interval| nonzero(interval, "scrub_interval"))?;
+    if let Some(interval) = config.divergence_check_interval {
+        nonzero(interval, "divergence_check_interval")?;
+    }
+    if let Some(interval) = config.scrub_interval {
+        nonzero(interval, "scrub_interval")?;
+    }
     nonzero(config.session_timeout, "session_timeout")?;
     nonzero(config.after_entries(), "snapshot_after_entries")?;
     nonzero(config.snapshot_after_bytes, "snapshot_after_bytes")

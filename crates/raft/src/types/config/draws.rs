@@ -1,3 +1,5 @@
+//! The random values of a node's start, which a simulation takes from its seed.
+
 use quorate_core::BootId;
 use quorate_driver::simulation;
 

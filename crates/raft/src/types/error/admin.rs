@@ -1,3 +1,5 @@
+//! The errors of the operator's calls.
+
 use quorate_core::{NodeId, Outcome};
 
 use super::Misconfiguration;

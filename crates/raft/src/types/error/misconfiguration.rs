@@ -1,3 +1,5 @@
+//! The mistakes in a deployment that a node detects and cannot resolve by itself.
+
 use quorate_core::{ClusterId, NodeId};
 
 use crate::types::entry::EntryId;

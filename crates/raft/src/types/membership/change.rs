@@ -1,3 +1,6 @@
+//! An operator's request to change the members. It only records each node's goal in the configuration, and `plan` then
+//! moves the voters towards those goals.
+
 use std::collections::BTreeMap;
 
 use quorate_core::NodeId;
@@ -113,7 +116,10 @@ impl Change {
         if let Some(node) = self.conflict {
             return Err(AdminError::ConflictingRoles(node));
         }
-        self.repeated.clone().map_or(Ok(()), |entry| Err(entry.into()))
+        match &self.repeated {
+            Some(entry) => Err(entry.clone().into()),
+            None => Ok(()),
+        }
     }
 
     fn goal(mut self, node: NodeId, goal: Goal) -> Self {
@@ -169,9 +175,10 @@ impl Change {
             member.address = address.clone();
             member.address_is_explicit = true;
         }
-        for (node, address) in
-            self.addresses.iter().filter(|(_, address)| !address.is_empty() && !self.allows_shared_addresses)
-        {
+        if self.allows_shared_addresses {
+            return Ok(());
+        }
+        for (node, address) in self.addresses.iter().filter(|(_, address)| !address.is_empty()) {
             let uses = |member: &MemberRecord| member.goal != Goal::Removed && member.address == *address;
             if let Some((owner, _)) = next.members.iter().find(|(id, member)| *id != node && uses(member)) {
                 return Err(AdminError::AddressInUse(*owner));

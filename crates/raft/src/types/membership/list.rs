@@ -1,3 +1,5 @@
+//! The member list that applications see, and the leader's report from which it is made.
+
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -117,7 +119,7 @@ impl fmt::Display for Members {
                 f,
                 "\nid={id} role={role} leader={leader} lag={lag} changing={changing} address={address}"
             )?;
-            if let Some(version) = application_version.filter(|_| uses_versions) {
+            if let (true, Some(version)) = (uses_versions, application_version) {
                 write!(f, " application_version={version}")?;
             }
             if *duplicate {

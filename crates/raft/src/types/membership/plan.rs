@@ -35,10 +35,14 @@ impl Report {
         self.replicas.get(&node).filter(|replica| replica.caught_up).map(|replica| replica.store)
     }
 
+    /// Moves each voter's vote to the store on which it has caught up. `None` if that changes nothing.
     fn with_replaced_disks(&self, may_promote: impl Fn(NodeId) -> bool) -> Option<Configuration> {
         let mut next = self.configuration.clone();
         for (node, bound) in next.voters.iter_mut() {
-            *bound = self.caught_up_store(*node).filter(|_| may_promote(*node)).or(*bound);
+            match self.caught_up_store(*node) {
+                Some(store) if may_promote(*node) => *bound = Some(store),
+                _ => {}
+            }
         }
         (next.voters != self.configuration.voters).then_some(next)
     }

@@ -1,3 +1,5 @@
+//! The autopilot's decisions, as events and the log report them.
+
 use std::fmt;
 
 use quorate_core::NodeId;
@@ -76,7 +78,10 @@ pub enum Reason {
 impl fmt::Display for Decision {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}, because {}", self.action, self.reason)?;
-        self.error.as_ref().map_or(Ok(()), |error| write!(f, "; failed: {error}"))
+        if let Some(error) = &self.error {
+            write!(f, "; failed: {error}")?;
+        }
+        Ok(())
     }
 }
 

@@ -1,3 +1,5 @@
+//! Reports members whose settings ask for different numbers of voters.
+
 use std::fmt;
 
 use quorate_core::NodeId;

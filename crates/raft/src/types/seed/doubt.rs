@@ -1,3 +1,5 @@
+//! The reasons for which a node with a seed waits, instead of forming or joining a cluster.
+
 use quorate_core::NodeId;
 
 /// Why a node that started from a [`Seed`](super::Seed) has neither formed a cluster nor joined one. It keeps trying.

@@ -1,3 +1,5 @@
+//! What an on-disk state machine stores with its data, so that a restart replays only the later entries.
+
 use std::hash::Hasher;
 use std::{fmt, io};
 

@@ -1,3 +1,5 @@
+//! The encoding of the responses that sessions keep.
+
 use std::fmt;
 
 use bytes::Bytes;

@@ -1,3 +1,5 @@
+//! The index and the replicated clocks that `apply` may use without becoming nondeterministic.
+
 use std::cell::Cell;
 use std::time::{Duration, SystemTime};
 

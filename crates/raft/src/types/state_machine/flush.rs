@@ -1,3 +1,5 @@
+//! A durable write of an on-disk state machine that applies do not wait for.
+
 use std::{fmt, io};
 
 /// A write of a [`DiskStateMachine`](super::DiskStateMachine) that runs in the background, from

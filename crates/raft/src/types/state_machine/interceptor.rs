@@ -1,3 +1,5 @@
+//! The hook through which `quorate-harness` checks a state machine after each step.
+
 use std::ops::RangeInclusive;
 
 use super::{ApplyContext, StateMachine};

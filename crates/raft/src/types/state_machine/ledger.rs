@@ -1,4 +1,7 @@
 //! The replicated state beside the user's: the clocks, the application version and the client sessions.
+//!
+//! A session keeps the number and the response of its latest command, so a retry gets that response and is not applied again
+//! (Ongaro's thesis, section 6.3). Sessions expire by the leader's stamps in the log, so all replicas expire one at the same entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +17,9 @@ use crate::types::wire::reader::{Reader, ReaderExt};
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Ledger {
+    /// The latest wall clock that a leader has stamped, in nanoseconds since the Unix epoch.
     wall: u64,
+    /// The sum of the leaders' monotonic time between the stamps of each term, in nanoseconds. Session deadlines use it.
     elapsed: u64,
     /// The term and the leader's monotonic clock at the latest stamp.
     pub(crate) stamped: (Term, u64),
@@ -144,7 +149,8 @@ impl Ledger {
     /// The evictable session that expires first, if it is idle. Members without format 2.1 would not evict it.
     fn evictable(&mut self) -> Option<SessionId> {
         self.application?;
-        let deadline = |id: SessionId| id.is_evictable().then(|| Some(self.sessions.get(&id)?.deadline))?;
+        let deadline =
+            |id: SessionId| if id.is_evictable() { Some(self.sessions.get(&id)?.deadline) } else { None };
         let (deadline, id) = self.deadlines.first(deadline)?;
         let used = deadline.saturating_sub(self.sessions.get(&id)?.timeout);
         (self.elapsed.saturating_sub(used) >= EVICTION_IDLE_NANOS).then_some(id)
@@ -241,7 +247,9 @@ impl Ledger {
         let Some(delta) = &mut self.delta else { return };
         delta.is_partial = false;
         base.sessions.retain(|id, _| !delta.changed.contains(id));
-        base.sessions.into_iter().for_each(|(id, session)| self.insert(id, session));
+        for (id, session) in base.sessions {
+            self.insert(id, session);
+        }
     }
 
     /// For a snapshot's copy of the ledger: adds the encoded author of the state, as the response of a reserved session. Releases before
@@ -270,7 +278,9 @@ impl Ledger {
         self.encode_head(DELTA, out);
         out.put_u64_le(*base);
         out.put_u32_le(changed.len() as u32);
-        changed.iter().for_each(|id| out.put_u128_le((*id).into()));
+        for id in changed {
+            out.put_u128_le((*id).into());
+        }
         let open: Vec<_> = changed.iter().filter_map(|id| self.sessions.get_key_value(id)).collect();
         Self::encode_sessions(open.into_iter(), out);
     }
@@ -315,7 +325,8 @@ impl Ledger {
         let stamped = (reader.u64()?, reader.u64()?);
         let mut ledger = Self { wall, elapsed, stamped, ..Self::default() };
         if version >= REVISED {
-            (ledger.application, ledger.between_terms) = (Some(reader.u32()?), reader.u64()?);
+            ledger.application = Some(reader.u32()?);
+            ledger.between_terms = reader.u64()?;
         }
         if version == DELTA {
             let base = reader.u64()?;

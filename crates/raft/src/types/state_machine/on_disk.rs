@@ -1,3 +1,5 @@
+//! The trait for a state machine that keeps its state in a database, and its adapter to `StateMachine`.
+
 use std::io;
 use std::ops::{Deref, RangeInclusive};
 

@@ -1,3 +1,5 @@
+//! The time that a read may use. It records whether the read has asked, so that only such a read pays for a current time.
+
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::SystemTime;
 

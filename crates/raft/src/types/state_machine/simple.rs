@@ -1,3 +1,5 @@
+//! `SerdeStateMachine`, and the snapshots, digests and migration trials that serde gives it.
+
 use std::ops::RangeInclusive;
 use std::{io, panic, thread};
 

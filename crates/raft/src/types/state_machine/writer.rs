@@ -1,3 +1,5 @@
+//! A view of a state machine that is serialized in the background.
+
 use std::{fmt, io};
 
 use bytes::Bytes;

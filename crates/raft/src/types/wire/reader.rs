@@ -1,3 +1,5 @@
+//! Reads the fields that Raft's wire and disk formats share.
+
 use bytes::Bytes;
 use quorate_core::{NodeId, StoreId, wire};
 

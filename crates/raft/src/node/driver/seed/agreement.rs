@@ -11,10 +11,10 @@ impl Task {
         if self.seed.autopilot.is_none() {
             return;
         }
-        let board = &mut *self.shared.lock();
+        let state = &mut *self.shared.lock();
         let ours = self.seed.voters();
         let mut current = Vec::new();
-        for (node, introduction) in board.recent(self.seed.interval) {
+        for (node, introduction) in state.recent(self.seed.interval) {
             let theirs = wanted_voters(introduction, &self.seed);
             if theirs != ours && overview.members.contains(&node) {
                 current.push(Disagreement { node, theirs, ours });
@@ -22,13 +22,13 @@ impl Task {
         }
         let node = self.config.node;
         let group = self.config.group;
-        for disagreement in current.iter().filter(|it| !board.disagreements.contains(it)) {
+        for disagreement in current.iter().filter(|it| !state.disagreements.contains(it)) {
             tracing::warn!(%node, group, "{disagreement}");
         }
         #[cfg(feature = "metrics")]
         metrics::gauge!("quorate_raft_disagreements", "node" => node.to_string(), "group" => group.to_string())
             .set(current.len() as f64);
-        board.disagreements = current;
+        state.disagreements = current;
     }
 }
 

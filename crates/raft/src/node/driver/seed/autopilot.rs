@@ -62,41 +62,47 @@ impl Planner<'_> {
 
     /// The members whose role is final for now. A learner's is not while a voter is missing, or could be about to be.
     pub(super) fn settled(&self) -> impl Iterator<Item = NodeId> {
-        let mut hopeful = self.members.to_vec();
-        hopeful.iter_mut().for_each(|it| {
-            it.condition =
-                if it.condition >= Condition::Recovering { Condition::Stable } else { it.condition }
-        });
+        // Plan as if each recovering member were already stable, to see whether a promotion is coming.
+        let mut assumed = self.members.to_vec();
+        for member in &mut assumed {
+            if member.condition == Condition::Recovering {
+                member.condition = Condition::Stable;
+            }
+        }
         let mut steps = Vec::new();
-        Planner { members: &hopeful, ..*self }.adjust_voters(&mut steps);
-        let is_full = steps.is_empty()
+        Planner { members: &assumed, ..*self }.adjust_voters(&mut steps);
+        let has_all_voters = steps.is_empty()
             && self
                 .members
                 .iter()
                 .all(|it| !it.is_changing && (!it.is_voter || it.condition >= Condition::Recovering));
         let is_settled = move |it: &&Member| match it.is_voter {
             true => it.condition >= Condition::Recovering && !it.is_changing,
-            false => it.condition == Condition::Stable && is_full,
+            false => it.condition == Condition::Stable && has_all_voters,
         };
         self.members.iter().filter(is_settled).map(|member| member.id)
     }
 
+    /// Adds the steps that bring the number of available voters to the target.
     fn adjust_voters(&self, steps: &mut Vec<(Action, Reason)>) {
         let voters = Vec::from_iter(self.voters());
         if voters.len() > self.target {
             let rank = |it: &&&Member| (it.condition, Reverse(in_zone(&voters, it)), it.priority, it.id);
             let surplus = voters.iter().filter(|voter| voter.id != self.leader).min_by_key(rank);
-            return steps.extend(surplus.map(|voter| (Action::Demote(voter.id), Reason::TooManyVoters)));
+            if let Some(voter) = surplus {
+                steps.push((Action::Demote(voter.id), Reason::TooManyVoters));
+            }
+            return;
         }
         for voter in voters.iter().filter(|voter| voter.condition <= Condition::Unavailable) {
             let others = Vec::from_iter(self.voters().filter(|other| other.id != voter.id));
-            let swap = |learner: &Member| {
-                (Action::Swap { voter: voter.id, learner: learner.id }, Reason::Unavailable)
-            };
-            steps.extend(self.best_learner(&others).map(swap));
+            if let Some(learner) = self.best_learner(&others) {
+                steps.push((Action::Swap { voter: voter.id, learner: learner.id }, Reason::Unavailable));
+            }
         }
         let mut next = voters.clone();
-        while let Some(learner) = self.best_learner(&next).filter(|_| next.len() < self.target) {
+        while next.len() < self.target {
+            let Some(learner) = self.best_learner(&next) else { break };
             next.push(learner);
         }
         // An even number survives no more failures than one fewer, and fewer failures of a zone.
@@ -104,7 +110,9 @@ impl Planner<'_> {
             next.pop();
         }
         let promoted = Vec::from_iter(next.iter().skip(voters.len()).map(|member| member.id));
-        steps.extend((!promoted.is_empty()).then_some((Action::Promote(promoted), Reason::TooFewVoters)));
+        if !promoted.is_empty() {
+            steps.push((Action::Promote(promoted), Reason::TooFewVoters));
+        }
     }
 
     /// Each swap evens out the zones, or keeps them as even and raises a priority, so the swaps end.
@@ -121,16 +129,19 @@ impl Planner<'_> {
                             && learner.priority > voter.priority
                     }
                 };
-                let learner = self.best_learner(&others).filter(is_better);
-                steps.extend(learner.map(|it| (Action::Swap { voter: voter.id, learner: it.id }, reason)));
+                if let Some(learner) = self.best_learner(&others).filter(is_better) {
+                    steps.push((Action::Swap { voter: voter.id, learner: learner.id }, reason));
+                }
             }
         }
         let best = voters.iter().max_by_key(|voter| (voter.priority, voter.id == self.leader));
-        let successor = best.filter(|best| best.id != self.leader);
-        steps.extend(successor.map(|best| (Action::TransferLeadership(best.id), Reason::Priority)));
+        if let Some(best) = best.filter(|best| best.id != self.leader) {
+            steps.push((Action::TransferLeadership(best.id), Reason::Priority));
+        }
     }
 
-    /// Two voters survive no failure, while the third may still return with its data.
+    /// Whether a dead member may be removed. The last of three voters stays: two voters survive no failure either, and the
+    /// third may still return with its data.
     fn may_remove(&self, member: &Member) -> bool {
         let remaining = self.voters().count() - 1;
         let answering = self.voters().filter(|voter| voter.condition >= Condition::Recovering).count();

@@ -1,8 +1,10 @@
 //! The half of the task that finds a cluster or forms one, and then reports to its leader.
 //!
-//! The first election needs the vote of each listed process, which gives it only to a candidate with the same list. Two
-//! elections share a voter, because each list has its own node and the name only gains addresses. That voter's later
-//! list still has the first winner, which refuses its vote.
+//! Two clusters cannot form from one seed:
+//!
+//! 1. The first election needs the vote of each listed process, and a process votes only for a candidate with the same list.
+//! 2. Each list includes its own node, and the seed only gains addresses. So any two first elections share a voter.
+//! 3. That voter's later list still has the winner of the earlier election, which refuses to vote in the later one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
@@ -16,7 +18,7 @@ use quorate_transport::{CallError, Lane, Message, StatusCode};
 use tokio::time::{Instant, sleep};
 
 use super::introduction::Introduction;
-use super::{Board, LEADER_SEARCH, SeedRequest, Task};
+use super::{LEADER_SEARCH, SeedRequest, SeedState, Task};
 use crate::engine::event::RoleKind;
 use crate::engine::status::Availability;
 use crate::engine::{Event, Formation, Overview, Status};
@@ -27,8 +29,8 @@ impl Task {
     /// Reports to the leader, and searches behind the seed while that fails or the node is not ready.
     pub(super) async fn find_leader(&self, first: &Overview) -> Option<()> {
         // A node that may have voted has forgotten the addresses that it knew then.
-        let patience = if first.status.term > 0 { self.seed.stale_max } else { Duration::ZERO };
-        let listens_until = Instant::now() + patience.max(self.config.bootstrap_wait).min(PATIENCE_MAX);
+        let stale_for = if first.status.term > 0 { self.seed.stale_max } else { Duration::ZERO };
+        let listens_until = Instant::now() + stale_for.max(self.config.bootstrap_wait).min(LISTEN_MAX);
         self.shared.lock().was_voter = first.status.voter;
         let mut listed = Listed::default();
         let mut searches = 0;
@@ -71,8 +73,8 @@ impl Task {
     /// Whether a new process would find a running member behind the seed. Otherwise a member must find that process, before it
     /// forms a second cluster.
     fn lists_member(&self, listed: &[NodeId], members: &BTreeSet<NodeId>) -> bool {
-        let board = self.shared.lock();
-        let running = board.recent(self.seed.interval).filter(|(_, theirs)| theirs.instance.is_some());
+        let state = self.shared.lock();
+        let running = state.recent(self.seed.interval).filter(|(_, theirs)| theirs.instance.is_some());
         let mut running = running.map(|(node, _)| node).chain([self.config.node]);
         running.any(|node| listed.contains(&node) && members.contains(&node))
     }
@@ -89,10 +91,10 @@ impl Task {
                 Err(_) => return false,
             },
         };
-        let mut board = self.shared.lock();
-        board.is_settled |= is_settled && status.availability == Availability::Ready;
-        board.has_unseeded_leader = is_unseeded;
-        self.report_pending(&mut board, status);
+        let mut state = self.shared.lock();
+        state.is_settled |= is_settled && status.availability == Availability::Ready;
+        state.has_unseeded_leader = is_unseeded;
+        self.report_pending(&mut state, status);
         true
     }
 
@@ -112,19 +114,23 @@ impl Task {
 
     /// A member that the seed does not list may still be where it was.
     async fn try_recorded_address(&self, recorded: Option<String>) {
-        let Some(address) = recorded.filter(|_| self.shared.lock().own.address.is_empty()) else { return };
-        if let Answer::Itself = self.meet(address.clone()).await {
-            let board = &mut *self.shared.lock();
-            board.own.address = address;
-            board.has_moved = false;
+        let Some(address) = recorded else { return };
+        if !self.shared.lock().own.address.is_empty() {
+            return;
+        }
+        if let Answer::Itself = self.probe(address.clone()).await {
+            let state = &mut *self.shared.lock();
+            state.own.address = address;
+            state.has_moved = false;
         }
     }
 
+    /// Resolves the seed, and probes each of its addresses.
     async fn search(&self, listed: &mut Listed) -> Findings<Introduction> {
         let names = &self.seed.addresses;
         let stale_max = self.seed.stale_max;
         self.shared.lock().without_group.clear();
-        let findings = listed.search(&*self.transport, names, stale_max, |address| self.meet(address)).await;
+        let findings = listed.search(&*self.transport, names, stale_max, |address| self.probe(address)).await;
         let leader = {
             let own = &mut self.shared.lock().own;
             // A transport that listens on all interfaces advertises no address.
@@ -139,13 +145,14 @@ impl Task {
         // The seed may not list the leader yet.
         if let Some((leader, address)) = leader {
             if leader != self.config.node && findings.nodes().all(|(node, _)| node != leader) {
-                self.meet(address).await;
+                self.probe(address).await;
             }
         }
         findings
     }
 
-    async fn meet(&self, address: String) -> Answer<Introduction> {
+    /// Dials an address, and exchanges introductions with the node that answers.
+    async fn probe(&self, address: String) -> Answer<Introduction> {
         let address = &address;
         let introduce = |node| async move {
             let answer = self.introduce(node).await;
@@ -183,10 +190,10 @@ impl Task {
         overview: &Overview,
         is_listening: bool,
     ) -> Option<Doubt> {
-        let board = &mut *self.shared.lock();
-        let caller = board.recent(self.seed.interval).find(|(_, theirs)| theirs.instance.is_some());
+        let state = &mut *self.shared.lock();
+        let caller = state.recent(self.seed.interval).find(|(_, theirs)| theirs.instance.is_some());
         let caller = caller.map(|(node, _)| node);
-        let Board { own, foreign, is_leaving, without_group, .. } = board;
+        let SeedState { own, foreign, is_leaving, without_group, .. } = state;
         // The leader can add only a node that knows its own address.
         let not_added = |member| match own.address.is_empty() {
             _ if *is_leaving => Doubt::Left,
@@ -195,12 +202,13 @@ impl Task {
         };
         let member = findings.nodes().find(|(_, theirs)| theirs.instance.is_some()).map(|(node, _)| node);
         let (formation, doubt) = if overview.status.last.index > 0 {
-            let stranger = findings.nodes().find(|(_, theirs)| !own.is_related(theirs));
+            let foreign_node = findings.nodes().find(|(_, theirs)| !own.is_related(theirs));
             let is_out = overview.status.availability == Availability::NotMember;
-            let doubt = stranger.map(|(node, _)| Doubt::ForeignCluster(node));
-            let beside = Formation::Beside(foreign.keys().copied().collect());
-            (beside, doubt.or(member.filter(|_| is_out).map(not_added)))
+            let doubt = foreign_node.map(|(node, _)| Doubt::ForeignCluster(node));
+            let unadded = if is_out { member.map(not_added) } else { None };
+            (Formation::Beside(foreign.keys().copied().collect()), doubt.or(unadded))
         } else if let Some(member) = member.or(caller) {
+            // A cluster exists, so this empty node must not form another.
             (Formation::Never, Some(not_added(member)))
         } else {
             match findings.initial_members(self.config.node, own, self.seed.may_bootstrap) {
@@ -231,7 +239,7 @@ impl Task {
     /// Returns whether the doubt has changed.
     fn report(&self, doubt: Option<Doubt>) -> bool {
         let is_new = std::mem::replace(&mut self.shared.lock().doubt, doubt.clone()) != doubt;
-        if let Some(doubt) = doubt.filter(|_| is_new) {
+        if let (true, Some(doubt)) = (is_new, doubt) {
             self.send(SeedRequest::Emit(Event::Waiting(doubt)));
         }
         is_new
@@ -252,12 +260,15 @@ fn doubt(obstacle: Obstacle, size: usize) -> Doubt {
     }
 }
 
+/// A hash of the initial members' IDs. It is never zero, which stands for no list.
 fn view(members: &BTreeMap<NodeId, String>) -> u64 {
     let mut hash = Fingerprint::default();
-    members.keys().for_each(|node| node.get().hash(&mut hash));
+    for node in members.keys() {
+        node.get().hash(&mut hash);
+    }
     hash.finish() | 1
 }
 
-/// After each this many searches with the same result, the pause grows by one interval.
+/// The pause between searches grows by one interval whenever this many have had the same result.
 const QUICK_SEARCHES: u32 = 10;
-const PATIENCE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+const LISTEN_MAX: Duration = Duration::from_secs(24 * 60 * 60);

@@ -38,9 +38,9 @@ impl Introduction {
             | u8::from(self.voters.is_some()) << 4;
         let (leader, leader_address) = self.leader.clone().unwrap_or_default();
         let mut out = vec![VERSION, flags, self.size, self.priority];
-        [Instance::encode(self.instance), self.view, leader.get()]
-            .into_iter()
-            .for_each(|word| out.put_u64_le(word));
+        out.put_u64_le(Instance::encode(self.instance));
+        out.put_u64_le(self.view);
+        out.put_u64_le(leader.get());
         for text in [&self.address, &self.zone, &leader_address] {
             out.put_u16_le(text.len() as u16);
             out.put_slice(text.as_bytes());

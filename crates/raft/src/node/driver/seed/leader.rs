@@ -7,7 +7,7 @@ use quorate_core::NodeId;
 use tokio::time::Instant;
 
 use super::autopilot::{Condition, Member, Planner};
-use super::{Board, agreement};
+use super::{SeedState, agreement};
 use crate::engine::{AdminRequest, Overview};
 use crate::types::entry::{Index, Term};
 use crate::types::membership::{Change, Report};
@@ -22,20 +22,20 @@ pub(super) struct Leader {
     members: Option<Vec<NodeId>>,
     /// The actions that have failed or changed nothing, and since when they are not repeated.
     held: Vec<(Action, Instant)>,
-    /// Another node may be about to stop, on an answer that counted on these.
+    /// The voters that a recent stop check has counted on. The node that asked may be about to stop, so these keep their votes.
     counted: Vec<NodeId>,
 }
 
-/// Since when each has been true without a break.
+/// Since when a member has been in each condition without a break.
 #[derive(Clone, Copy, Default)]
 struct Timers {
-    keeps_up: Option<Instant>,
+    keeping_up_since: Option<Instant>,
     /// It is silent, or a voter that is too slow or whose vote does not count.
-    fails: Option<Instant>,
-    is_silent: Option<Instant>,
+    failing_since: Option<Instant>,
+    silent_since: Option<Instant>,
     backlog: Option<Backlog>,
     /// When it first failed after it was last stable. A short recovery does not reset this.
-    is_unstable: Option<Instant>,
+    unstable_since: Option<Instant>,
 }
 
 /// The progress of a member that has not caught up.
@@ -67,6 +67,7 @@ impl Leader {
         Self { term, ..Self::default() }
     }
 
+    /// Updates each member's timers from the engine's report. `window` is the autopilot's `stable_after`.
     pub(super) fn observe(&mut self, report: &Report, overview: &Overview, window: Duration) {
         let now = Instant::now();
         let configuration = &report.configuration;
@@ -80,7 +81,9 @@ impl Leader {
             let lag = replica.filter(|replica| !replica.caught_up).and_then(|replica| replica.lag);
             timers.backlog =
                 lag.map(|lag| Backlog::next(timers.backlog, overview.status.commit, lag, window));
-            timers.backlog.iter_mut().for_each(|backlog| backlog.is_too_slow |= is_stalled);
+            if let Some(backlog) = &mut timers.backlog {
+                backlog.is_too_slow |= is_stalled;
+            }
             let is_too_slow = timers.backlog.is_some_and(|backlog| backlog.is_too_slow);
             // A promotion that cannot finish holds up all other changes.
             let is_changing = configuration.members.get(*node).is_some_and(|member| member.pending.is_some());
@@ -89,33 +92,35 @@ impl Leader {
                 || (configuration.voters.contains(*node) && (!report.is_healthy_voter(*node) || is_too_slow));
             let keeps_up = !fails && replica.is_some_and(|replica| replica.caught_up);
             for (since, holds) in [
-                (&mut timers.keeps_up, keeps_up),
-                (&mut timers.fails, fails),
-                (&mut timers.is_silent, replica.is_none()),
+                (&mut timers.keeping_up_since, keeps_up),
+                (&mut timers.failing_since, fails),
+                (&mut timers.silent_since, replica.is_none()),
             ] {
                 *since = holds.then(|| since.unwrap_or(now));
             }
             if fails {
-                timers.is_unstable.get_or_insert(now);
-            } else if timers.keeps_up.is_some_and(|since| now - since >= window) {
-                timers.is_unstable = None;
+                timers.unstable_since.get_or_insert(now);
+            } else if timers.keeping_up_since.is_some_and(|since| now - since >= window) {
+                timers.unstable_since = None;
             }
         }
     }
 
+    /// Chooses the next action. New addresses and new members come first, and then the autopilot's steps.
     pub(super) fn decide(
         &mut self,
         id: NodeId,
         seed: &Seed,
         report: &Report,
-        board: &mut Board,
+        state: &mut SeedState,
     ) -> Option<(Action, Reason)> {
         let settings = seed.autopilot.unwrap_or_default();
         let members = &report.configuration.members;
         // A wish to join from before a removal must not undo it. A node that still wants to join says so again.
         let previous = self.members.replace(members.keys().copied().collect());
-        for (node, (_, theirs)) in &mut board.heard {
-            theirs.wants_to_join &= previous.as_ref().is_some_and(|members| !members.contains(node));
+        for (node, heard) in &mut state.heard {
+            heard.introduction.wants_to_join &=
+                previous.as_ref().is_some_and(|members| !members.contains(node));
         }
         let is_voter = |node: &&NodeId| {
             report.configuration.voters.contains(**node)
@@ -124,13 +129,13 @@ impl Leader {
         let is_restored = seed.autopilot.is_none() && !report.configuration.predecessors.is_empty();
         let is_short = members.keys().filter(is_voter).count() < seed.size;
         let is_stuck = |node: &&NodeId| {
-            let silent = self.timers.get(node).and_then(|timers| timers.is_silent);
+            let silent = self.timers.get(node).and_then(|timers| timers.silent_since);
             is_voter(node)
                 && !report.configuration.voters.contains(**node)
                 && silent.is_some_and(|since| since.elapsed() >= settings.stable_after)
         };
         let mut steps = Vec::new();
-        for (node, theirs) in board.recent(seed.interval).chain([(id, &board.own)]) {
+        for (node, theirs) in state.recent(seed.interval).chain([(id, &state.own)]) {
             let address = theirs.address.clone();
             match members.get(node) {
                 _ if address.is_empty() => {}
@@ -151,13 +156,13 @@ impl Leader {
             }
         }
         let members =
-            Vec::from_iter(members.keys().map(|node| self.member(*node, id, &settings, report, board)));
+            Vec::from_iter(members.keys().map(|node| self.member(*node, id, &settings, report, state)));
         let planner =
-            Planner { leader: id, target: self.target(id, seed, &members, board), members: &members };
+            Planner { leader: id, target: self.target(id, seed, &members, state), members: &members };
         if seed.autopilot.is_none() {
-            board.settled = members.iter().map(|member| member.id).collect();
+            state.settled = members.iter().map(|member| member.id).collect();
         } else if !report.configuration.is_joint() {
-            board.settled = planner.settled().collect();
+            state.settled = planner.settled().collect();
             steps.extend(planner.steps().into_iter().filter(|step| match step {
                 (Action::Demote(voter), Reason::TooManyVoters) => self.may_demote(*voter, &members),
                 (_, Reason::Zones | Reason::Priority) => self.counted.is_empty(),
@@ -175,13 +180,13 @@ impl Leader {
     }
 
     /// The number of voters to keep. A dead member has no say.
-    fn target(&self, leader: NodeId, seed: &Seed, members: &[Member], board: &Board) -> usize {
+    fn target(&self, leader: NodeId, seed: &Seed, members: &[Member], state: &SeedState) -> usize {
         let wanted = |member: &Member| {
-            let (heard_at, theirs) = board.heard.get(&member.id)?;
+            let heard = state.heard.get(&member.id)?;
             // A member that runs may have restarted with other settings since an earlier term.
             let is_current =
-                heard_at.elapsed() <= 2 * seed.interval || member.condition <= Condition::Failing;
-            is_current.then(|| agreement::wanted_voters(theirs, seed))
+                heard.at.elapsed() <= 2 * seed.interval || member.condition <= Condition::Failing;
+            is_current.then(|| agreement::wanted_voters(&heard.introduction, seed))
         };
         let others = members.iter().filter(|it| it.id != leader && it.condition != Condition::Dead);
         let voters = members.iter().filter(|it| it.is_voter).count();
@@ -207,24 +212,28 @@ impl Leader {
         leader: NodeId,
         settings: &Autopilot,
         report: &Report,
-        board: &Board,
+        state: &SeedState,
     ) -> Member {
-        let Timers { keeps_up, fails, is_silent, is_unstable, .. } =
+        let Timers { keeping_up_since, failing_since, silent_since, unstable_since, .. } =
             self.timers.get(&id).copied().unwrap_or_default();
         let lasts =
             |since: Option<Instant>, time: Duration| since.is_some_and(|since| since.elapsed() >= time);
-        let condition = match fails {
-            _ if lasts(is_silent, settings.remove_after) => Condition::Dead,
-            Some(_) if lasts(is_unstable, settings.stable_after) => Condition::Unavailable,
+        let condition = match failing_since {
+            _ if lasts(silent_since, settings.remove_after) => Condition::Dead,
+            Some(_) if lasts(unstable_since, settings.stable_after) => Condition::Unavailable,
             Some(_) => Condition::Failing,
-            None if lasts(keeps_up, settings.stable_after) => Condition::Stable,
+            None if lasts(keeping_up_since, settings.stable_after) => Condition::Stable,
             None => Condition::Recovering,
         };
-        let said = if id == leader { Some(&board.own) } else { board.heard.get(&id).map(|(_, said)| said) };
+        let introduction = if id == leader {
+            Some(&state.own)
+        } else {
+            state.heard.get(&id).map(|heard| &heard.introduction)
+        };
         Member {
             id,
-            zone: said.map(|said| said.zone.clone()).unwrap_or_default(),
-            priority: said.map_or(0, |said| said.priority),
+            zone: introduction.map(|introduction| introduction.zone.clone()).unwrap_or_default(),
+            priority: introduction.map_or(0, |introduction| introduction.priority),
             is_voter: report.configuration.voters.contains(id),
             is_changing: report.configuration.members.get(id).is_some_and(|member| member.pending.is_some()),
             condition,

@@ -34,30 +34,32 @@ impl Task {
 
     /// `contacts` are the nodes that the transport keeps connections to on this node's behalf.
     fn update_contacts(&self, overview: &Overview, contacts: &mut BTreeSet<NodeId>) {
-        let board = &mut *self.shared.lock();
+        let state = &mut *self.shared.lock();
         let members = &overview.members;
         for (node, theirs) in
-            board.recent(self.seed.interval).filter(|(_, theirs)| !theirs.address.is_empty())
+            state.recent(self.seed.interval).filter(|(_, theirs)| !theirs.address.is_empty())
         {
             // An address that the transport cannot use is reported when the leader tries to record it.
             let _ = self.transport.set_peer_address(node, &theirs.address);
         }
-        contacts.extend(board.heard.keys());
-        board.heard.retain(|node, (at, _)| members.contains(node) || at.elapsed() <= 10 * self.seed.interval);
-        let current = BTreeSet::from_iter(members.iter().chain(board.heard.keys()).copied());
-        contacts.difference(&current).for_each(|node| _ = self.transport.suspend_peer(*node));
+        contacts.extend(state.heard.keys());
+        state
+            .heard
+            .retain(|node, heard| members.contains(node) || heard.at.elapsed() <= 10 * self.seed.interval);
+        let current = BTreeSet::from_iter(members.iter().chain(state.heard.keys()).copied());
+        for node in contacts.difference(&current) {
+            self.transport.suspend_peer(*node);
+        }
         *contacts = current;
     }
 
     /// Reports the nodes of other clusters, and lets the engine contact them. `told` is what it was last given.
     fn update_foreign(&self, overview: &Overview, told: &mut Option<BTreeSet<NodeId>>) {
         let foreign = &mut self.shared.lock().foreign;
-        foreign.retain(|_, (at, _)| at.elapsed() <= 2 * LEADER_SEARCH * self.seed.interval);
-        for (peer, (_, theirs)) in
-            foreign.iter().filter(|(node, _)| told.iter().all(|told| !told.contains(node)))
-        {
+        foreign.retain(|_, heard| heard.at.elapsed() <= 2 * LEADER_SEARCH * self.seed.interval);
+        for (peer, heard) in foreign.iter().filter(|(node, _)| told.iter().all(|told| !told.contains(node))) {
             if !overview.members.contains(peer)
-                && self.transport.set_peer_address(*peer, &theirs.address).is_ok()
+                && self.transport.set_peer_address(*peer, &heard.introduction.address).is_ok()
             {
                 self.transport.suspend_peer(*peer);
             }
@@ -75,13 +77,17 @@ impl Task {
     async fn lead(&self, overview: &Overview, leader: &mut Leader) -> bool {
         let Overview { status, report, .. } = overview;
         self.shared.lock().settled.clear();
-        let Some(report) = report.as_ref().filter(|_| status.role == RoleKind::Leader) else { return false };
+        let (RoleKind::Leader, Some(report)) = (status.role, report) else { return false };
         if leader.term != status.term {
             *leader = Leader::new(status.term);
         }
         leader.observe(report, overview, self.seed.autopilot.unwrap_or_default().stable_after);
         let step = leader.decide(status.node, &self.seed, report, &mut self.shared.lock());
-        let Some((action, reason)) = step.filter(|_| !report.configuration.is_joint()) else { return false };
+        let Some((action, reason)) = step else { return false };
+        // Joint consensus allows one change at a time.
+        if report.configuration.is_joint() {
+            return false;
+        }
         let mut result = None;
         if let Some(request) = leader::request(&action, report.configuration.version) {
             let call = self.driver.call(|reply| Request::Admin(request, reply));

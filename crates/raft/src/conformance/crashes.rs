@@ -9,7 +9,7 @@ use crate::types::entry::{Entry, EntryId, EntryPayload, Index};
 
 /// The observable state of a storage.
 #[derive(Clone, PartialEq, Debug)]
-struct Seen {
+struct State {
     recovered: Recovered,
     entries: Vec<Entry>,
     snapshot: Option<Snapshot>,
@@ -26,7 +26,7 @@ pub(super) fn check<S: Subject>(subject: &mut S, seed: u64) {
         if rng.chance(500_000) {
             subject.arm(rng.next_u64());
         }
-        let Some(candidates) = live(subject, &mut survivor, &mut rng, seed) else { continue };
+        let Some(candidates) = run_until_crash(subject, &mut survivor, &mut rng, seed) else { continue };
         subject.crash();
         let (storage, seen) = opened(subject, seed);
         drop(storage);
@@ -40,25 +40,25 @@ pub(super) fn check<S: Subject>(subject: &mut S, seed: u64) {
 }
 
 /// Runs until the next crash, and returns the valid recoveries. `None` if the storage failed to open.
-fn live<S: Subject>(
+fn run_until_crash<S: Subject>(
     subject: &mut S,
     survivor: &mut Memory,
     rng: &mut Rng,
     seed: u64,
-) -> Option<Vec<(Seen, Memory)>> {
+) -> Option<Vec<(State, Memory)>> {
     let mut model = survivor.fork();
-    let mut candidates = vec![(see(&mut model), model.fork())];
+    let mut candidates = vec![(state_of(&mut model), model.fork())];
     let opened = subject.open().and_then(|mut storage| storage.recover().map(|_| storage));
     let Ok(mut storage) = opened else {
         subject.crash();
         return None;
     };
     for sequence in 0..rng.range(1..12) {
-        let write = draw(&mut model, rng, sequence + 1);
+        let write = random_write(&mut model, rng, sequence + 1);
         let result = if (seed ^ sequence) % 3 == 0 { storage.stage(&write) } else { storage.write(&write) };
         for step in steps(&write) {
             model.write(&step).expect("the model takes what was drawn for it");
-            candidates.push((see(&mut model), model.fork()));
+            candidates.push((state_of(&mut model), model.fork()));
         }
         if result.is_err() {
             return Some(candidates);
@@ -69,7 +69,7 @@ fn live<S: Subject>(
             }
             candidates.drain(..candidates.len() - 1);
         }
-        let now = look(&mut storage, &candidates[candidates.len() - 1].0.recovered);
+        let now = read_contents(&mut storage, &candidates[candidates.len() - 1].0.recovered);
         let (entries, snapshot) = now.unwrap_or_else(|error| {
             panic!("the storage breaks rule 3: seed {seed}, reading after a write failed: {error}")
         });
@@ -83,7 +83,7 @@ fn live<S: Subject>(
     Some(candidates)
 }
 
-fn opened<S: Subject>(subject: &mut S, seed: u64) -> (S::Storage, Seen) {
+fn opened<S: Subject>(subject: &mut S, seed: u64) -> (S::Storage, State) {
     let mut storage = match subject.open() {
         Ok(storage) => storage,
         Err(error) => panic!("the storage breaks rule 2: seed {seed}, it can't be opened: {error}"),
@@ -92,13 +92,13 @@ fn opened<S: Subject>(subject: &mut S, seed: u64) -> (S::Storage, Seen) {
         Ok(recovered) => recovered,
         Err(error) => panic!("the storage breaks rule 2: seed {seed}, it can't recover: {error}"),
     };
-    let (entries, snapshot) = look(&mut storage, &recovered).unwrap_or_else(|error| {
+    let (entries, snapshot) = read_contents(&mut storage, &recovered).unwrap_or_else(|error| {
         panic!("the storage breaks rule 2: seed {seed}, reading after recovery failed: {error}")
     });
-    (storage, Seen { recovered, entries, snapshot })
+    (storage, State { recovered, entries, snapshot })
 }
 
-fn look(
+fn read_contents(
     storage: &mut impl Storage,
     recovered: &Recovered,
 ) -> Result<(Vec<Entry>, Option<Snapshot>), StorageError> {
@@ -107,10 +107,10 @@ fn look(
     Ok((storage.entries(first, next, usize::MAX)?, storage.snapshot()?))
 }
 
-fn see(model: &mut Memory) -> Seen {
+fn state_of(model: &mut Memory) -> State {
     let recovered = model.recover().expect("a model recovers");
-    let (entries, snapshot) = look(model, &recovered).expect("a model can be read");
-    Seen { recovered, entries, snapshot }
+    let (entries, snapshot) = read_contents(model, &recovered).expect("a model can be read");
+    State { recovered, entries, snapshot }
 }
 
 /// Splits a write into atomic steps. A snapshot and its log reset are one step, because recovery completes
@@ -139,8 +139,8 @@ fn steps(write: &Write) -> Vec<Write> {
 }
 
 /// A random write that the engine could issue in this state.
-fn draw(model: &mut Memory, rng: &mut Rng, sequence: u64) -> Write {
-    let seen = see(model);
+fn random_write(model: &mut Memory, rng: &mut Rng, sequence: u64) -> Write {
+    let seen = state_of(model);
     let covered = seen.recovered.snapshot.as_ref().map_or(0, |snapshot| snapshot.last.index);
     let first = seen.recovered.before_first.index + 1;
     let mut last = seen.recovered.last;
@@ -199,16 +199,16 @@ fn entry(id: EntryId, rng: &mut Rng) -> Entry {
     let payload = match rng.range(0..8) {
         0 => EntryPayload::Blank,
         1 => EntryPayload::Membership(membership()),
-        _ => EntryPayload::Command(noise(rng, 300)),
+        _ => EntryPayload::Command(random_bytes(rng, 300)),
     };
     Entry { id, payload }
 }
 
 fn snapshot(last: EntryId, rng: &mut Rng) -> Snapshot {
-    Snapshot { meta: SnapshotMeta { last, membership: membership() }, data: noise(rng, 2000) }
+    Snapshot { meta: SnapshotMeta { last, membership: membership() }, data: random_bytes(rng, 2000) }
 }
 
-fn noise(rng: &mut Rng, len_max: u64) -> Bytes {
+fn random_bytes(rng: &mut Rng, len_max: u64) -> Bytes {
     let byte = rng.next_u64() as u8;
     vec![byte; rng.range(0..len_max) as usize].into()
 }
