@@ -65,14 +65,31 @@ impl Backoff {
     /// Creates a backoff that grows from `first` to `longest`.
     ///
     /// `longest` is raised to `first` if it is smaller. Both are capped at 584 years.
+    #[inline]
     pub fn new(first: Duration, longest: Duration, jitter: Jitter, rng: Rng) -> Self {
         let (first, longest) = (nanos(first), nanos(longest).max(nanos(first)));
         Self { first, longest, jitter, last: first, rng }
     }
 
+    /// Creates a backoff without jitter: the delay starts at `first`, and doubles up to `longest`.
+    ///
+    /// Use it for polling. Clients that may fail together need the jitter of [`new`](Self::new).
+    ///
+    /// ```
+    /// use core::time::Duration;
+    /// use quorate_core::Backoff;
+    ///
+    /// let mut backoff = Backoff::doubling(Duration::from_millis(10), Duration::from_millis(50));
+    /// assert_eq!([(); 4].map(|()| backoff.next_pause().as_millis()), [10, 20, 40, 50]);
+    /// ```
+    #[inline]
+    pub fn doubling(first: Duration, longest: Duration) -> Self {
+        Self::new(first, longest, Jitter::None, const { Rng::from_seed(0) })
+    }
+
     /// Creates a backoff with a constant delay.
     pub fn constant(pause: Duration) -> Self {
-        Self::new(pause, pause, Jitter::None, Rng::from_seed(0))
+        Self::doubling(pause, pause)
     }
 
     /// Returns the delay before the next attempt and advances the backoff.
@@ -110,6 +127,7 @@ impl Backoff {
     }
 }
 
+#[inline]
 fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }

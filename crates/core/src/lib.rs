@@ -7,7 +7,7 @@
 
 #[cfg(feature = "alloc")]
 extern crate alloc;
-#[cfg(feature = "schema")]
+#[cfg(any(feature = "fs", feature = "schema"))]
 extern crate std;
 
 mod backoff;
@@ -19,6 +19,8 @@ mod fingerprint;
 mod identity;
 #[cfg(feature = "serde")]
 mod identity_serde;
+#[doc(hidden)]
+pub mod internal;
 mod liveness;
 pub mod manual;
 mod outcome;

@@ -1,6 +1,8 @@
 use core::ops::Range;
 use core::time::Duration;
 
+use crate::internal::splitmix;
+
 /// A seeded pseudorandom number generator: xoshiro256++ 1.0 (Blackman and Vigna, 2018), seeded by splitmix64.
 ///
 /// A seed produces the same sequence across platforms and versions, so simulations can be replayed. A clone produces
@@ -81,10 +83,4 @@ impl Rng {
     pub fn chance(&mut self, millionths: u32) -> bool {
         self.range(0..1_000_000) < u64::from(millionths)
     }
-}
-
-const fn splitmix(mixed: u64) -> u64 {
-    let mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    mixed ^ (mixed >> 31)
 }

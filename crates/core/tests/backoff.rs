@@ -35,6 +35,8 @@ fn decorrelated_jitter_grows_from_what_was_drawn() {
 #[test]
 fn without_jitter_it_doubles() {
     assert_eq!(pauses(Jitter::None, 17), [100.0, 200.0, 400.0, 800.0, 1600.0, 2000.0]);
+    let mut doubling = Backoff::doubling(Duration::from_millis(3), Duration::from_millis(10));
+    assert_eq!([(); 4].map(|()| doubling.next_pause().as_millis()), [3, 6, 10, 10]);
     let mut constant = Backoff::constant(Duration::from_millis(3));
     assert!((0..10).all(|_| constant.next_pause() == Duration::from_millis(3)));
 }

@@ -4,5 +4,6 @@ mod backoff;
 mod config;
 mod frozen;
 mod identity;
+mod internal;
 mod laws;
 mod wire;
