@@ -1,3 +1,5 @@
+//! Tells a peer's current process incarnation from its earlier ones.
+
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};

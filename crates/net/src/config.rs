@@ -1,3 +1,5 @@
+//! The limits and timeouts of an endpoint.
+
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::time::Duration;
@@ -5,7 +7,7 @@ use std::time::Duration;
 use quorate_core::{Checkable, InvalidConfig};
 use quorate_transport::{BODY_MAX_LEAST, ProtocolId};
 
-use crate::StartError;
+use crate::error::StartError;
 
 /// The limits and timeouts of an [`Endpoint`](crate::Endpoint). The defaults suit a cluster in one region.
 ///

@@ -1,3 +1,5 @@
+//! The deadlines of the calls on one connection.
+
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::time::Duration;

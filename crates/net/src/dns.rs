@@ -20,7 +20,8 @@ use thiserror::Error;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::{Answer, Resolve, Target, address};
+use crate::address;
+use crate::names::{Answer, Resolve, Target};
 
 /// A caching DNS resolver with SRV support.
 ///
@@ -80,6 +81,8 @@ impl DnsError {
         Outcome::NotDone
     }
 }
+
+quorate_core::impl_has_outcome!(DnsError);
 
 impl DnsResolver {
     /// Creates a resolver from the system's name servers and hosts file.

@@ -1,40 +1,37 @@
+//! The endpoint: the public handle, which owns the listener's task and one task for each link.
+
 mod builder;
 mod bulk;
 mod handle;
 mod peers;
 mod seeds;
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::future::Future;
-use std::hash::{DefaultHasher, Hash, Hasher};
-use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use arc_swap::ArcSwap;
 use async_trait::async_trait;
 use bytes::Bytes;
-use quorate_core::{ClusterId, NodeId, Rng};
+use quorate_core::{ClusterId, NodeId};
 use quorate_driver::handle::Stop;
 use quorate_transport::{
     AddressError, CallError, Handler, Message, NodeIdentity, PeerEvents, ProtocolId, Reason, RegisterError,
     Registration, SendError, Transport,
 };
 use tokio::runtime::Handle;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
 pub use self::builder::Builder;
-use crate::boots::Boots;
-use crate::guests::{Guests, Invitation};
-use crate::handshake::{Class, Hello, Serials, within};
-use crate::inbound::Services;
+use crate::error::StartError;
+use crate::frame::Class;
+use crate::handshake::within;
 use crate::link::Link;
-use crate::parked::Parked;
-use crate::peer::{Attempt, Location, Peer};
-use crate::status::Reporter;
-use crate::{Connector, EndpointConfig, Stream};
+use crate::names::{Names, SystemResolver};
+use crate::peer::{Attempt, Location};
+use crate::shared::Shared;
+use crate::tcp::Tcp;
 
 /// A [`Transport`] over TCP, TLS, QUIC or any other byte stream.
 ///
@@ -65,7 +62,7 @@ use crate::{Connector, EndpointConfig, Stream};
 ///
 /// A node that is connected to this one can be sent messages, calls and streams without an address: on the first send,
 /// it is asked to open another connection for them. This reaches clients without a listener and nodes behind NAT. Such
-/// a node is forgotten when it disconnects, so [`connections_max`](EndpointConfig::connections_max) bounds their
+/// a node is forgotten when it disconnects, so [`connections_max`](crate::EndpointConfig::connections_max) bounds their
 /// number.
 ///
 /// A reverse connection is also used when a peer's address fails or takes over 500 ms, as after a move, unless the
@@ -96,86 +93,6 @@ pub struct Endpoint {
     runtime: Handle,
 }
 
-pub(crate) struct Shared {
-    pub(crate) local: NodeIdentity,
-    pub(crate) config: EndpointConfig,
-    pub(crate) services: Services,
-    pub(crate) reporter: Arc<Reporter>,
-    pub(crate) connector: Arc<dyn Connector>,
-    pub(crate) boots: Boots,
-    pub(crate) serials: Serials,
-    /// When this incarnation started, in nanoseconds since the Unix epoch.
-    started: u64,
-    has_listener: bool,
-    adopted: Option<ClusterId>,
-    seed: u64,
-    /// Changed under `changing`. A node is never in both tables.
-    parked: Parked,
-    /// Copy-on-write under `changing`. A read lock would be a cache line that all senders write to.
-    peers: ArcSwap<Peers>,
-    changing: Mutex<Guests>,
-    /// Invitations from peers, for the listener.
-    pub(crate) invitations: mpsc::Sender<(NodeId, Invitation)>,
-    rng: Mutex<Rng>,
-}
-
-impl Shared {
-    /// Builds this node's hello for peer `to`.
-    pub(crate) fn hello(&self, to: NodeId, class: Class) -> Hello {
-        let Self { started, has_listener, adopted, .. } = *self;
-        Hello { started, has_listener, adopted, ..Hello::new(self.local, to, class, self.config.body_max) }
-    }
-
-    /// The ID under which a process with a client's credential is known here. It could claim a member's, and so take over
-    /// that member's connection.
-    pub(crate) fn client_id(&self, claimed: &NodeIdentity) -> NodeId {
-        let mut hasher = DefaultHasher::new();
-        (self.seed, claimed).hash(&mut hasher);
-        NodeId::new(hasher.finish() | 1 << 63)
-    }
-
-    pub(crate) fn peer(&self, node: NodeId) -> Option<Arc<Peer>> {
-        self.peers.load().get(&node).cloned()
-    }
-
-    pub(crate) async fn connect(&self, node: NodeId, address: &str) -> io::Result<Stream> {
-        within(self.config.handshake_timeout, "connecting", self.connector.connect(node, address)).await
-    }
-
-    pub(crate) fn remove_peer(&self, locked: MutexGuard<'_, Guests>, node: NodeId, why: Reason) {
-        if let Some(peer) = self.change_peers(&locked, |peers| peers.remove(&node)) {
-            // Emit under the lock, because the same node may be added again and connect immediately.
-            peer.reach.remove(why);
-            drop(locked);
-            peer.links().for_each(|link| link.close());
-        }
-    }
-
-    /// A generator for the jitter of one task.
-    pub(crate) fn fork_rng(&self) -> Rng {
-        self.rng.lock().unwrap_or_else(PoisonError::into_inner).fork()
-    }
-
-    pub(crate) fn lock_peers(&self) -> MutexGuard<'_, Guests> {
-        self.changing.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn change_peers<T>(&self, _locked: &MutexGuard<'_, Guests>, change: impl FnOnce(&mut Peers) -> T) -> T {
-        let mut peers = Peers::clone(&self.peers.load());
-        let changed = change(&mut peers);
-        self.peers.store(Arc::new(peers));
-        changed
-    }
-
-    /// All peers, including one that is being added concurrently.
-    fn peers(&self) -> Vec<Arc<Peer>> {
-        let _locked = self.lock_peers();
-        self.peers.load().values().cloned().collect()
-    }
-}
-
-type Peers = BTreeMap<NodeId, Arc<Peer>>;
-
 impl Endpoint {
     /// Returns a builder for the endpoint of `node` in `cluster`.
     pub fn builder(cluster: ClusterId, node: NodeId) -> Builder {
@@ -189,9 +106,9 @@ impl Endpoint {
     ///
     /// # Errors
     ///
-    /// A [`StartError`](crate::StartError) if there is no Tokio runtime, or system randomness is unavailable.
-    pub fn client(cluster: ClusterId) -> Result<Self, crate::StartError> {
-        Builder::anonymous(cluster)?.start_client(crate::Names::new(crate::Tcp, crate::SystemResolver))
+    /// A [`StartError`] if there is no Tokio runtime, or system randomness is unavailable.
+    pub fn client(cluster: ClusterId) -> Result<Self, StartError> {
+        Builder::anonymous(cluster)?.start_client(Names::new(Tcp, SystemResolver))
     }
 
     /// Like [`client`](Self::client), with TLS and a [shared secret](crate::tls::Tls::with_secret). A client's
@@ -202,9 +119,8 @@ impl Endpoint {
     /// The same as [`client`](Self::client).
     #[cfg(feature = "tls")]
     #[cfg_attr(docsrs, doc(cfg(feature = "tls")))]
-    pub fn client_tls(cluster: ClusterId, tls: &crate::tls::Tls) -> Result<Self, crate::StartError> {
-        Builder::anonymous(cluster)?
-            .start_client(crate::Names::new(tls.connector(crate::Tcp), crate::SystemResolver))
+    pub fn client_tls(cluster: ClusterId, tls: &crate::tls::Tls) -> Result<Self, StartError> {
+        Builder::anonymous(cluster)?.start_client(Names::new(tls.connector(Tcp), SystemResolver))
     }
 
     /// Returns the listening address, including the assigned port if port 0 was requested. It is empty for a
@@ -213,7 +129,7 @@ impl Endpoint {
         &self.address
     }
 
-    /// Shuts down gracefully: [`drain`](Self::drain) with a limit of [`shutdown_max`](EndpointConfig::shutdown_max).
+    /// Shuts down gracefully: [`drain`](Self::drain) with a limit of [`shutdown_max`](crate::EndpointConfig::shutdown_max).
     ///
     /// # Cancel safety
     ///
@@ -375,7 +291,7 @@ impl Transport for Endpoint {
     }
 
     /// A superseded process is noticed at each of its handshakes. Its ID is listed while the newer process is connected,
-    /// for up to twice [`refused_retry`](EndpointConfig::refused_retry) after the last one.
+    /// for up to twice [`refused_retry`](crate::EndpointConfig::refused_retry) after the last one.
     fn duplicate_nodes(&self) -> Vec<NodeId> {
         self.shared.boots.duplicates(2 * self.shared.config.refused_retry)
     }
@@ -420,7 +336,7 @@ impl Transport for Endpoint {
     ///
     /// A known peer keeps its address, and a working connection to it is not disturbed, unless the peer is suspended and
     /// another process answers. The call takes at most four
-    /// times [`handshake_timeout`](EndpointConfig::handshake_timeout), or six if a name leads to this node and its
+    /// times [`handshake_timeout`](crate::EndpointConfig::handshake_timeout), or six if a name leads to this node and its
     /// other addresses are tried. If it is cancelled, the peer may have been added.
     async fn dial(&self, address: &str) -> Result<NodeId, AddressError> {
         self.dial_seed(address).await

@@ -1,6 +1,9 @@
+//! The errors of starting an endpoint and of bulk streams.
+
 use std::io;
 
 use quorate_core::{NodeId, Outcome};
+use quorate_transport::{Reason, Status, StatusCode};
 use thiserror::Error;
 
 /// An error from starting an endpoint. Nothing is left running.
@@ -61,12 +64,60 @@ impl StartError {
     }
 }
 
-quorate_core::impl_has_outcome!(StartError, crate::BulkError);
-#[cfg(feature = "dns")]
-quorate_core::impl_has_outcome!(crate::DnsError);
-#[cfg(feature = "quic")]
-quorate_core::impl_has_outcome!(crate::QuicError);
-#[cfg(feature = "tls")]
-quorate_core::impl_has_outcome!(crate::TlsError);
-#[cfg(unix)]
-quorate_core::impl_has_outcome!(crate::UnixError);
+/// An error from a bulk stream.
+#[derive(Clone, PartialEq, Eq, Debug, Error)]
+#[non_exhaustive]
+pub enum BulkError {
+    /// The stream was not offered to the peer.
+    ///
+    /// [`Reason::Full`] means that too many streams are open. [`Reason::Disconnected`] means that the peer is
+    /// unreachable, or that the offer was still queued after [`bulk_idle_max`](crate::EndpointConfig::bulk_idle_max).
+    #[error("bulk stream not opened: {0}")]
+    NotSent(Reason),
+    /// The metadata exceeds [`BulkOpen::HEAD_MAX`](crate::bulk::BulkOpen::HEAD_MAX). Nothing was sent.
+    #[error("bulk stream not opened: head of {len} bytes exceeds the limit of {max}; send the rest as data")]
+    TooLarge {
+        /// The head's length in bytes.
+        len: usize,
+        /// The limit in bytes.
+        max: usize,
+    },
+    /// The connection closed. Reopen the stream to resume it.
+    ///
+    /// This also happens when an [authenticated](crate::Stream::proven) connection is renewed and the stream outlasts
+    /// [`connection_age_grace`](crate::EndpointConfig::connection_age_grace).
+    #[error("bulk stream interrupted, outcome unknown: {0}; reopen it to resume")]
+    Lost(Reason),
+    /// The receiver rejected the stream or failed while handling it.
+    #[error("bulk stream receiver returned an error: {0}")]
+    Refused(Status),
+    /// The sender cancelled the stream. Only receivers see this.
+    #[error("bulk stream is incomplete: the sender cancelled it; discard the data or wait for it to resume")]
+    Abandoned,
+    /// The stream made no progress for [`bulk_idle_max`](crate::EndpointConfig::bulk_idle_max).
+    #[error("bulk stream made no progress within `bulk_idle_max`, outcome unknown; reopen it to resume")]
+    Idle,
+}
+
+impl BulkError {
+    /// Returns whether the stream may have taken effect at the receiver.
+    pub const fn outcome(&self) -> Outcome {
+        match self {
+            Self::NotSent(_) | Self::TooLarge { .. } => Outcome::NotDone,
+            Self::Refused(status) => status.outcome(),
+            Self::Lost(_) | Self::Abandoned | Self::Idle => Outcome::Unknown,
+        }
+    }
+}
+
+/// Lets a [`BulkHandler`](crate::bulk::BulkHandler) propagate stream errors with `?`.
+impl From<BulkError> for Status {
+    fn from(error: BulkError) -> Self {
+        match error {
+            BulkError::Refused(status) => status,
+            other => Self::new(StatusCode::Failed, other.to_string()),
+        }
+    }
+}
+
+quorate_core::impl_has_outcome!(StartError, BulkError);

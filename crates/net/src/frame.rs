@@ -4,11 +4,14 @@
 //! stall.
 
 mod assembler;
+mod class;
 mod header;
+mod invitation;
 mod line;
 mod outbox;
 mod pace;
 mod reader;
+mod status;
 mod writer;
 
 #[cfg(test)]
@@ -22,10 +25,13 @@ use bytes::Bytes;
 use thiserror::Error;
 
 pub(crate) use self::assembler::{Assembler, request_lane};
+pub(crate) use self::class::Class;
 pub(crate) use self::header::{Header, Kind};
+pub(crate) use self::invitation::Invitation;
 pub(crate) use self::line::Line;
 pub(crate) use self::outbox::{Abandoned, Outbox, Room};
 pub(crate) use self::reader::{Frame, FrameReader, detached};
+pub(crate) use self::status::{decode_status, encode_status};
 pub(crate) use self::writer::FrameWriter;
 
 /// How frame bodies are protected. Headers are always checksummed.

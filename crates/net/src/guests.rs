@@ -8,14 +8,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use quorate_core::NodeId;
-use quorate_transport::Reason;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::bulk::Event;
-use crate::endpoint::Shared;
-use crate::frame::{Header, Kind, Violation};
-use crate::handshake::Class;
-use crate::outbound::Dialled;
+use crate::frame::{Class, Invitation};
+use crate::handshake::Dialled;
 
 /// An entry lasts as long as its node has a main connection, so `connections_max` bounds the table.
 #[derive(Default)]
@@ -31,22 +28,34 @@ struct Guest {
     invited: BTreeMap<Class, (Invitation, oneshot::Sender<Dialled>)>,
 }
 
-/// A request for a reverse connection.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Invitation {
-    pub(crate) class: Class,
-    /// Whether the connection renews one that is still in use.
-    pub(crate) continues: bool,
-}
-
-/// Keeps a node in the table. Held by its main connection.
-pub(crate) struct Visit {
-    shared: Arc<Shared>,
-    node: NodeId,
-    is_removed: Arc<AtomicBool>,
-}
-
 impl Guests {
+    /// Counts a main connection of the node. Returns the flag that hides the node, for that connection to clear.
+    pub(crate) fn arrive(&mut self, node: NodeId) -> Arc<AtomicBool> {
+        let guest = self.0.entry(node).or_default();
+        guest.visits += 1;
+        guest.is_removed.store(false, Ordering::Relaxed);
+        guest.is_removed.clone()
+    }
+
+    /// Sends the node's pending and later invitations through `inbound`.
+    pub(crate) fn serve(&mut self, node: NodeId, inbound: mpsc::UnboundedSender<Event>) {
+        let Some(guest) = self.0.get_mut(&node) else { return };
+        guest.inbound = Some(inbound);
+        guest.invited.retain(|_, (_, link)| !link.is_closed());
+        guest.invited.values().for_each(|(invitation, _)| guest.send(*invitation));
+    }
+
+    /// Counts the end of a main connection. Returns whether it was the node's last one.
+    pub(crate) fn leave(&mut self, node: NodeId) -> bool {
+        let Some(guest) = self.0.get_mut(&node) else { return false };
+        guest.visits -= 1;
+        let was_last = guest.visits == 0;
+        if was_last {
+            self.0.remove(&node);
+        }
+        was_last
+    }
+
     pub(crate) fn contains(&self, node: NodeId) -> bool {
         self.0.get(&node).is_some_and(|guest| !guest.is_removed.load(Ordering::Relaxed))
     }
@@ -83,58 +92,6 @@ impl Guest {
         if let Some(inbound) = &self.inbound {
             // If the connection has ended, its successor sends the invitation.
             let _ = inbound.send(Event::Invited(invitation));
-        }
-    }
-}
-
-impl Invitation {
-    pub(crate) fn to_header(self) -> Header {
-        Header { request: self.class as u32, channel: self.continues.into(), ..Header::new(Kind::Open) }
-    }
-
-    pub(crate) fn from_header(header: &Header) -> Result<Self, Violation> {
-        let class = Class::from_wire(header.request).ok_or(Violation::Unexpected(header.kind))?;
-        Ok(Self { class, continues: header.channel == 1 })
-    }
-}
-
-impl Visit {
-    pub(crate) fn new(shared: Arc<Shared>, node: NodeId) -> Self {
-        let mut guests = shared.lock_peers();
-        let guest = guests.0.entry(node).or_default();
-        guest.visits += 1;
-        guest.is_removed.store(false, Ordering::Relaxed);
-        let is_removed = guest.is_removed.clone();
-        drop(guests);
-        Self { shared, node, is_removed }
-    }
-
-    /// Sends pending and later invitations through `inbound`.
-    pub(crate) fn serve(&self, inbound: mpsc::UnboundedSender<Event>) {
-        let mut guests = self.shared.lock_peers();
-        let Some(guest) = guests.0.get_mut(&self.node) else { return };
-        guest.inbound = Some(inbound);
-        guest.invited.retain(|_, (_, link)| !link.is_closed());
-        guest.invited.values().for_each(|(invitation, _)| guest.send(*invitation));
-    }
-
-    /// Records a message from the node, which may need an answer.
-    #[inline]
-    pub(crate) fn heard(&self) {
-        self.is_removed.store(false, Ordering::Relaxed);
-    }
-}
-
-impl Drop for Visit {
-    fn drop(&mut self) {
-        let mut guests = self.shared.lock_peers();
-        let Some(guest) = guests.0.get_mut(&self.node) else { return };
-        guest.visits -= 1;
-        if guest.visits == 0 {
-            guests.0.remove(&self.node);
-            if self.shared.peer(self.node).is_some_and(|peer| peer.address().is_none()) {
-                self.shared.remove_peer(guests, self.node, Reason::Disconnected);
-            }
         }
     }
 }

@@ -1,7 +1,6 @@
 //! An accepted connection: receives messages, requests and streams, and sends responses.
 
 mod hear;
-mod limits;
 mod wakers;
 
 use std::collections::BTreeMap;
@@ -13,35 +12,23 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 
-use bytes::{BufMut, BytesMut};
 use quorate_driver::simulation::in_order;
-use quorate_transport::{Access, Body, Incoming, NodeIdentity, Registry, Status, StatusCode};
+use quorate_transport::{Access, Body, Incoming, NodeIdentity, Status, StatusCode};
 use tokio::io::AsyncReadExt;
 use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, Sleep, sleep_until};
 
-pub(crate) use self::limits::CallLimits;
-use self::limits::{Place, Share, Taken};
 use self::wakers::{CallWaker, Signal, Wakers};
-use crate::bulk::{BulkRegistry, Event, Receiving};
+use crate::bulk::{Event, Receiving};
+use crate::config::EndpointConfig;
 use crate::deadlines::Deadlines;
-use crate::frame::{Assembler, FrameReader, Header, Kind, Line, Outbox, Violation};
-use crate::guests::Visit;
-use crate::handshake::{Class, Hello};
+use crate::frame::{Assembler, Class, FrameReader, Header, Kind, Line, Outbox, Violation, encode_status};
+use crate::handshake::Hello;
+use crate::services::{Place, Services, Share, Taken};
+use crate::shared::Visit;
+use crate::stream::Stream;
 use crate::telemetry::{self, Direction, Traffic};
-use crate::throttle::Throttle;
-use crate::{EndpointConfig, Stream};
-
-/// State shared by all accepted connections.
-#[derive(Clone)]
-pub(crate) struct Services {
-    pub(crate) registry: Registry,
-    pub(crate) limits: CallLimits,
-    pub(crate) bulk: BulkRegistry,
-    /// Rate-limits warnings that any client can trigger.
-    pub(crate) warnings: Arc<Throttle>,
-}
 
 /// One task reads, writes and runs the handlers that are immediately ready or need no task. Each other handler gets its
 /// own task, which ends with the connection.
@@ -463,7 +450,7 @@ impl Inbound {
     #[cold]
     fn refuse(&mut self, request: u32, lane: u8, status: &Status) {
         telemetry::refused_call(status.code());
-        self.reply(Kind::Failure, request, lane, &status_body(status));
+        self.reply(Kind::Failure, request, lane, &encode_status(status));
     }
 
     fn reply(&mut self, kind: Kind, request: u32, lane: u8, body: &Body) {
@@ -494,14 +481,6 @@ impl Inbound {
             }
         }
     }
-}
-
-/// Encodes a status: its code, then its text.
-pub(crate) fn status_body(status: &Status) -> Body {
-    let mut body = BytesMut::with_capacity(1 + status.text().len());
-    body.put_u8(status.code() as u8);
-    body.put_slice(status.text().as_bytes());
-    body.into()
 }
 
 /// The accounted size of a pending response, in bytes.

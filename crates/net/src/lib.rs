@@ -6,37 +6,30 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+// The layers, from the bottom. A module imports from its own layer and those before it, and never in a cycle.
+
+// Basics: settings, errors and small tools.
 mod address;
-mod boots;
-pub mod bulk;
 mod config;
 mod deadlines;
+mod error;
+mod throttle;
+
+// Frames, and what is reported about them.
+mod frame;
+mod status;
+mod telemetry;
+
+// Byte streams: the connection types, and name resolution.
 #[cfg(feature = "dns")]
 mod dns;
-mod endpoint;
-mod error;
-mod frame;
-mod guests;
-pub mod handle;
-mod handshake;
-mod inbound;
-mod link;
-mod listen;
-pub mod manual;
 mod names;
-mod outbound;
-mod parked;
-mod peer;
 #[cfg(feature = "quic")]
 #[cfg_attr(docsrs, doc(cfg(feature = "quic")))]
 pub mod quic;
 mod race;
-mod reach;
-mod status;
 mod stream;
 mod tcp;
-mod telemetry;
-mod throttle;
 #[cfg(feature = "tls")]
 #[cfg_attr(docsrs, doc(cfg(feature = "tls")))]
 pub mod tls;
@@ -44,6 +37,33 @@ mod trust;
 #[cfg(unix)]
 mod unix;
 mod waiter;
+
+// The handshake, which turns a byte stream into a connection to a known process.
+mod boots;
+mod handshake;
+
+// Traffic that waits for a connection, and the handlers of traffic that has arrived.
+pub mod bulk;
+mod link;
+mod services;
+
+// Peers, and the state that all tasks share.
+mod guests;
+mod parked;
+mod peer;
+mod reach;
+mod shared;
+
+// Tasks: they move frames between the connections and the links and handlers.
+mod inbound;
+mod listen;
+mod outbound;
+
+// The public handle, which starts and stops the tasks.
+mod endpoint;
+pub mod handle;
+
+pub mod manual;
 
 /// Connection types: TCP, Unix sockets, and the traits for your own.
 pub mod connection {

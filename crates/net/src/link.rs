@@ -23,7 +23,7 @@ use self::locked::{Left, Locked};
 pub(crate) use self::queue::Queued;
 use self::queue::Queues;
 use self::streams::Streams;
-use crate::EndpointConfig;
+use crate::config::EndpointConfig;
 use crate::frame::{Header, Room, request_lane};
 
 /// Aligned to avoid false sharing between the reference count and the locked state.

@@ -19,13 +19,13 @@ use tracing::Instrument;
 use self::arrive::{Arrived, Arriving};
 use self::headroom::Headroom;
 use self::places::Places;
-use crate::endpoint::Shared;
-use crate::guests::Invitation;
-use crate::handshake::{Class, Hello, Serial};
+use crate::frame::{Class, Invitation};
+use crate::handshake::{Hello, Serial};
 use crate::inbound::Inbound;
+use crate::shared::Shared;
 use crate::status::Reporter;
+use crate::stream::{Accepted, Acceptor};
 use crate::throttle::Throttle;
-use crate::{Accepted, Acceptor};
 
 pub(crate) struct Listener {
     shared: Arc<Shared>,

@@ -19,9 +19,10 @@ use tokio::time::{Instant, sleep_until, timeout};
 pub(crate) use self::lookup::lookup;
 pub use self::resolve::{Answer, Resolve, SystemResolver, Target};
 use crate::address::{clean, numeric};
-use crate::handshake::Class;
+use crate::frame::Class;
 use crate::race::race;
-use crate::{Connector, Stream, waiter};
+use crate::stream::{Connector, Stream};
+use crate::waiter;
 
 /// A [`Connector`] wrapper that adds DNS resolution and address failover (Happy Eyeballs).
 ///

@@ -13,14 +13,13 @@ use quorate_transport::{NodeIdentity, PeerEvent, Reason, Refusal};
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tracing::Instrument;
 
-pub(crate) use self::connection::status_of;
 use self::connection::{Connection, Ended};
-pub(crate) use self::dial::Dialled;
-use crate::Stream;
-use crate::endpoint::Shared;
-use crate::handshake::{Class, HandshakeError};
+use crate::frame::Class;
+use crate::handshake::{Dialled, HandshakeError};
 use crate::link::{Link, WakeReason};
 use crate::peer::{Attempt, Peer};
+use crate::shared::Shared;
+use crate::stream::Stream;
 use crate::telemetry;
 
 /// The state of a link's task.

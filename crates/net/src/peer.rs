@@ -7,10 +7,11 @@ use quorate_transport::Refusal;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::handshake::Class;
+use crate::config::EndpointConfig;
+use crate::frame::Class;
 use crate::link::Link;
 use crate::reach::Reach;
-use crate::{EndpointConfig, Stream};
+use crate::stream::Stream;
 
 pub(crate) struct Peer {
     location: Mutex<Location>,

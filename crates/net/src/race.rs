@@ -93,7 +93,7 @@ mod tests {
 
     #[tokio::test]
     async fn attempts_carry_the_identity_of_the_requesting_link() {
-        use crate::handshake::Class;
+        use crate::frame::Class;
         let link = |()| async { Ok(waiter::current()) };
         let found = waiter::working_for(Class::Bulk, race([()], link)).await;
         assert_eq!(found.expect("it succeeds"), Class::Bulk);

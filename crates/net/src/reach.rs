@@ -1,3 +1,5 @@
+//! The connectivity events of one peer.
+
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use quorate_core::NodeId;

@@ -1,3 +1,5 @@
+//! The byte stream under a connection, and the traits that open one.
+
 mod watched;
 
 use std::fmt;

@@ -1,3 +1,5 @@
+//! Plain TCP.
+
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -9,7 +11,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::names::lookup;
 use crate::race::race;
-use crate::{Accepted, Acceptor, Connector, Stream};
+use crate::stream::{Accepted, Acceptor, Connector, Stream};
 
 /// Plain TCP connections, without encryption or authentication.
 ///

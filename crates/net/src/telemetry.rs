@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use quorate_transport::{Reason, Refusal, StatusCode};
 
-use crate::handshake::Class;
+use crate::frame::Class;
 
 /// Which end dialled.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -1,3 +1,5 @@
+//! A rate limit for warnings.
+
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 

@@ -1,5 +1,8 @@
 //! Classifies stream errors that need operator action as refusals.
 
+#[cfg(feature = "quic")]
+mod quic;
+
 use std::error::Error;
 use std::io;
 
@@ -32,12 +35,12 @@ fn refusal_of(error: &(dyn Error + 'static)) -> Option<Refusal> {
         return crate::tls::refusal_of(error);
     }
     #[cfg(feature = "tls")]
-    if let Some(error) = error.downcast_ref::<crate::TlsError>() {
+    if let Some(error) = error.downcast_ref::<crate::tls::TlsError>() {
         return crate::tls::refusal_of_config(error);
     }
     #[cfg(feature = "quic")]
     if let Some(error) = error.downcast_ref::<quinn::ConnectionError>() {
-        return crate::quic::refusal_of(error);
+        return quic::refusal_of(error);
     }
     None
 }

@@ -14,7 +14,7 @@ use tokio::net::{UnixListener, UnixStream};
 
 use crate::address::{invalid, trim};
 use crate::config::{BrokenRule, check};
-use crate::{Accepted, Acceptor, Connector, Stream};
+use crate::stream::{Accepted, Acceptor, Connector, Stream};
 
 /// Unix domain socket connections. Addresses are file system paths.
 ///
@@ -114,6 +114,8 @@ impl UnixError {
         Outcome::NotDone
     }
 }
+
+quorate_core::impl_has_outcome!(UnixError);
 
 impl Checkable for UnixConfig {
     fn check(&self) -> Result<(), InvalidConfig> {

@@ -12,7 +12,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 #[cfg(feature = "tls")]
 use quorate_core::NodeId;
 
-use crate::handshake::Class;
+use crate::frame::Class;
 
 tokio::task_local! {
     static WAITER: Class;

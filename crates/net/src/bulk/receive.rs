@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 
 use super::{BulkError, BulkOpen, BulkRegistry};
-use crate::frame::{Header, Violation};
+use crate::frame::{Header, Invitation, Violation};
 
 /// Receives bulk streams.
 ///
@@ -132,7 +132,7 @@ pub(crate) enum Event {
     /// A stream's handler has finished.
     Ended(u32, Result<Bytes, Status>),
     /// A link needs a reverse connection from the peer.
-    Invited(crate::guests::Invitation),
+    Invited(Invitation),
 }
 
 struct Shared {

@@ -1,25 +1,26 @@
+//! Starts an endpoint.
+
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
-use arc_swap::ArcSwap;
 use async_trait::async_trait;
-use quorate_core::{BootId, ClusterId, NodeId, Rng};
+use quorate_core::{BootId, ClusterId, NodeId};
 use quorate_driver::simulation;
-use quorate_transport::{NodeIdentity, Registry};
+use quorate_transport::NodeIdentity;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 
+use super::Endpoint;
 use super::handle::ListenerGuard;
-use super::{Endpoint, Shared};
-use crate::boots::Boots;
-use crate::bulk::BulkRegistry;
-use crate::handshake::Serials;
-use crate::inbound::{CallLimits, Services};
+use crate::address;
+use crate::config::EndpointConfig;
+use crate::error::StartError;
 use crate::listen::Listener;
-use crate::parked::Parked;
-use crate::status::Reporter;
-use crate::{Accepted, Acceptor, Connector, EndpointConfig, Names, StartError, SystemResolver, Tcp, address};
+use crate::names::{Names, SystemResolver};
+use crate::shared::Shared;
+use crate::stream::{Accepted, Acceptor, Connector};
+use crate::tcp::{Tcp, TcpAcceptor};
 
 /// Configures and starts an [`Endpoint`]. Created by [`Endpoint::builder`].
 #[derive(Clone, Debug)]
@@ -131,7 +132,7 @@ impl Builder {
         self.start(Names::new(tls.connector(Tcp), SystemResolver), acceptor)
     }
 
-    async fn listen(&self, address: &str) -> Result<crate::TcpAcceptor, StartError> {
+    async fn listen(&self, address: &str) -> Result<TcpAcceptor, StartError> {
         self.config.check()?;
         Tcp::bind(address).await.map_err(|source| StartError::Bind { address: address.to_owned(), source })
     }
@@ -204,31 +205,11 @@ impl Builder {
 
         let seed = config.seed.map_or_else(random, Ok)?;
         let boot = boot.map_or_else(|| random().map(BootId::new), Ok)?;
-        let boots_max = config.connections_max;
+        let local = NodeIdentity::new(cluster, node, boot);
+        let has_listener = !address.is_empty();
         let (invitations, invited) = mpsc::channel(INVITATIONS_MAX);
-        let shared = Arc::new(Shared {
-            local: NodeIdentity::new(cluster, node, boot),
-            services: Services {
-                registry: Registry::new(config.calls_in_max),
-                limits: CallLimits::new(&config),
-                bulk: BulkRegistry::default(),
-                warnings: Arc::default(),
-            },
-            config,
-            reporter: Reporter::new(),
-            connector,
-            boots: Boots::new(boots_max),
-            started: now(),
-            adopted,
-            seed,
-            parked: Parked::default(),
-            serials: Serials::default(),
-            has_listener: !address.is_empty(),
-            peers: ArcSwap::default(),
-            changing: Mutex::default(),
-            invitations,
-            rng: Mutex::new(Rng::from_seed(seed)),
-        });
+        let shared =
+            Arc::new(Shared::new(local, adopted, config, seed, connector, has_listener, invitations));
         let (closing, closed) = watch::channel(false);
         let guard = ListenerGuard { reporter: shared.reporter.clone(), closing: closed.clone() };
         let listening = Listener::new(shared.clone(), closed).run(acceptor, invited);
@@ -280,14 +261,3 @@ impl Acceptor for NoListener {
 
 /// How many invitations may wait for the listener. Further ones are dropped, and their senders retry.
 const INVITATIONS_MAX: usize = 1024;
-
-/// Nanoseconds since the Unix epoch. It is only used to order a node's incarnations.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "processes on different machines have no other clock in common"
-)]
-fn now() -> u64 {
-    let wall = simulation::wall_clock().unwrap_or_else(std::time::SystemTime::now);
-    let since = wall.duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
-}

@@ -4,8 +4,9 @@ use quorate_core::NodeId;
 use quorate_transport::{ProtocolId, RegisterError, Registration};
 
 use super::Endpoint;
-use crate::handshake::Class;
-use crate::{BulkError, BulkHandler, BulkOpen, BulkSink};
+use crate::bulk::{BulkHandler, BulkOpen, BulkSink};
+use crate::error::BulkError;
+use crate::frame::Class;
 
 /// Bulk streams, for data that is too large for one message.
 impl Endpoint {

@@ -1,11 +1,13 @@
+//! Adds, suspends and removes peers, and starts the tasks of their links.
+
 use std::sync::{Arc, MutexGuard};
 
 use quorate_core::{Backoff, Jitter, NodeId};
 use quorate_transport::{AddressError, Reason};
 
-use super::{Endpoint, Shared};
+use super::Endpoint;
+use crate::frame::Class;
 use crate::guests::Guests;
-use crate::handshake::Class;
 use crate::outbound::Route;
 use crate::peer::{Location, Peer};
 use crate::reach::Reach;
@@ -121,26 +123,5 @@ impl Endpoint {
             self.spawn(waiter::working_for(class, route.serve(backoff)));
         }
         peer
-    }
-}
-
-impl Shared {
-    pub(crate) fn address_of(&self, node: NodeId) -> Option<String> {
-        let _locked = self.lock_peers();
-        self.peer(node).map_or_else(|| self.parked.address(node), |peer| peer.address())
-    }
-
-    /// Reduces a suspended peer to its address, unless it is in use.
-    pub(crate) fn park(&self, node: NodeId) {
-        let locked = self.lock_peers();
-        let Some(peer) = self.peer(node).filter(|peer| peer.links().all(|link| link.is_idle())) else {
-            return;
-        };
-        let Some(used) = peer.idle_since() else { return };
-        self.parked.insert(node, &peer.location(), used);
-        self.change_peers(&locked, |peers| peers.remove(&node));
-        peer.reach.remove(Reason::Disconnected);
-        drop(locked);
-        peer.links().for_each(|link| link.park());
     }
 }

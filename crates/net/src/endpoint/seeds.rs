@@ -9,12 +9,13 @@ use quorate_driver::simulation::in_order;
 use quorate_transport::{AddressError, Reason, Refusal};
 use tokio::time::{sleep, timeout};
 
-use super::{Endpoint, Shared};
-use crate::Stream;
-use crate::frame::FrameReader;
-use crate::handshake::{self, Class, HandshakeError, Hello, within};
+use super::Endpoint;
+use crate::frame::{Class, FrameReader};
+use crate::handshake::{self, HandshakeError, Hello, within};
 use crate::peer::{Attempt, Location, Peer};
 use crate::race::race;
+use crate::shared::Shared;
+use crate::stream::Stream;
 
 impl Endpoint {
     pub(super) async fn dial_seed(&self, address: &str) -> Result<NodeId, AddressError> {

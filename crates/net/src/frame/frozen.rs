@@ -7,7 +7,8 @@ use quorate_core::{BootId, ClusterId, Fingerprint, NodeId, Rng};
 use quorate_transport::{Body, NodeIdentity};
 
 use super::{FrameWriter, Header, Kind};
-use crate::handshake::{Class, Hello, Rejection};
+use crate::frame::Class;
+use crate::handshake::{Hello, Rejection};
 
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()

@@ -8,7 +8,8 @@ use quorate_transport::{Body, NodeIdentity};
 use tokio::io::AsyncWrite;
 
 use super::{Assembler, Frame, FrameReader, FrameWriter, Header, Integrity, Kind, Outbox, Room, Violation};
-use crate::handshake::{Class, Hello, Rejection, Serial};
+use crate::frame::Class;
+use crate::handshake::{Hello, Rejection, Serial};
 
 /// Accepts at most `piece` bytes per write.
 pub(super) struct Sink {

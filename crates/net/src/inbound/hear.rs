@@ -8,13 +8,10 @@ use bytes::Bytes;
 use quorate_transport::{Access, Body, Incoming, Lane, ProtocolId, Status, StatusCode};
 use tokio::time::Instant;
 
-use super::limits::Place;
-use super::{
-    AbortOnDrop, Answer, Event, Held, InProgress, Inbound, Postponed, Receiving, Runner, status_body, weight,
-};
+use super::{AbortOnDrop, Answer, Event, Held, InProgress, Inbound, Postponed, Receiving, Runner, weight};
 use crate::bulk::BulkOpen;
-use crate::frame::{Frame, Header, Kind, Violation, detached};
-use crate::handshake::Class;
+use crate::frame::{Class, Frame, Header, Kind, Violation, detached, encode_status};
+use crate::services::Place;
 
 /// Incoming frame processing.
 impl Inbound {
@@ -237,7 +234,7 @@ impl Inbound {
         };
         match begun {
             Ok(stream) => drop(self.streams.insert(header.request, stream)),
-            Err(status) => self.say(Kind::Reset, header.request, 0, &status_body(&status)),
+            Err(status) => self.say(Kind::Reset, header.request, 0, &encode_status(&status)),
         }
     }
 
@@ -260,7 +257,7 @@ impl Inbound {
                 }
                 match result {
                     Ok(answer) => self.say(Kind::Done, id, 0, &Body::from(answer)),
-                    Err(status) => self.say(Kind::Reset, id, 0, &status_body(&status)),
+                    Err(status) => self.say(Kind::Reset, id, 0, &encode_status(&status)),
                 }
             }
             Event::Credit(..) | Event::Answered(..) | Event::Invited(_) => {}

@@ -3,10 +3,11 @@ use std::task::Waker;
 use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_core::{BootId, ClusterId, NodeId};
-use quorate_transport::{Handler, Incoming, ProtocolId};
+use quorate_transport::{Handler, Incoming, ProtocolId, Registry};
 
 use super::*;
-use crate::bulk::{BulkHandler, BulkOffer};
+use crate::bulk::{BulkHandler, BulkOffer, BulkRegistry};
+use crate::services::CallLimits;
 
 struct Stuck;
 

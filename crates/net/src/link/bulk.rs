@@ -4,7 +4,7 @@ use bytes::Bytes;
 use quorate_transport::{Body, Reason};
 
 use super::{Left, Link, Phase};
-use crate::BulkError;
+use crate::error::BulkError;
 use crate::frame::{Header, Violation};
 
 /// A link's bulk streams, as used by their sinks and by the connection.

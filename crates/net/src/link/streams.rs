@@ -7,8 +7,8 @@ use bytes::Bytes;
 use quorate_transport::{Body, Reason, Status, StatusCode};
 
 use super::Left;
-use crate::BulkError;
-use crate::frame::{Header, Kind, Violation};
+use crate::error::BulkError;
+use crate::frame::{Header, Kind, Violation, decode_status, encode_status};
 
 /// All streams of a link.
 pub(super) struct Streams {
@@ -175,7 +175,7 @@ impl Streams {
     pub(super) fn take(&mut self, budget: usize, pieces: &mut Vec<(Header, Body)>, left: &mut Left) {
         for id in self.resets.drain(..) {
             let text = Status::new(StatusCode::Failed, "the sender cancelled the stream");
-            pieces.push((on_bulk(Header::of_request(Kind::Reset, id)), crate::inbound::status_body(&text)));
+            pieces.push((on_bulk(Header::of_request(Kind::Reset, id)), encode_status(&text)));
         }
         let mut idle = 0;
         let mut taken = 0;
@@ -215,7 +215,7 @@ impl Streams {
             }
             Kind::Done if stream.finish_sent => stream.end(Ok(body.clone()), left),
             Kind::Reset => {
-                let status = crate::outbound::status_of(body.clone());
+                let status = decode_status(body.clone());
                 stream.end(Err(BulkError::Refused(status)), left);
             }
             _ => return Err(Violation::Stream(id)),

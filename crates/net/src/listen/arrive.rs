@@ -10,12 +10,11 @@ use tokio::time::timeout;
 
 use super::headroom::Headroom;
 use super::places::{Caller, Place, Places};
-use crate::endpoint::Shared;
-use crate::frame::FrameReader;
-use crate::guests::{Invitation, Visit};
-use crate::handshake::{self, HandshakeError, Hello, Rejection, within};
-use crate::outbound::Dialled;
-use crate::{Accepted, Stream, telemetry};
+use crate::frame::{FrameReader, Invitation};
+use crate::handshake::{self, Dialled, HandshakeError, Hello, Rejection, within};
+use crate::shared::{Shared, Visit};
+use crate::stream::{Accepted, Stream};
+use crate::telemetry;
 
 /// A connection whose handshake is done.
 pub(super) struct Arrived {

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use quorate_core::NodeId;
 
 use super::headroom::Headroom;
-use crate::handshake::Class;
+use crate::frame::Class;
 use crate::throttle::Throttle;
 
 /// Connection slots, one per peer and class. A replacement shares its predecessor's slot, so a restarted peer is

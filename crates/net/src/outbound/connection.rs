@@ -3,21 +3,23 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use quorate_core::NodeId;
-use quorate_transport::{Body, Reason, Status, StatusCode};
+use quorate_transport::{Body, Reason, Status};
 use tokio::io::AsyncReadExt;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use super::Dialled;
-use crate::endpoint::Shared;
-use crate::frame::{Abandoned, Assembler, Frame, FrameReader, Header, Kind, Outbox, Room, Violation};
-use crate::guests::Invitation;
-use crate::handshake::Class;
+use crate::config::EndpointConfig;
+use crate::frame::{
+    Abandoned, Assembler, Class, Frame, FrameReader, Header, Invitation, Kind, Outbox, Room, Violation,
+    decode_status,
+};
+use crate::handshake::Dialled;
 use crate::link::{Batch, Link, Queued, Signal};
+use crate::shared::Shared;
+use crate::stream::Stream;
 use crate::telemetry::{self, Direction, Traffic};
-use crate::{EndpointConfig, Stream};
 
 /// A dialled connection: sends messages, requests and cancellations, and receives responses.
 ///
@@ -346,7 +348,7 @@ impl<'a> Connection<'a> {
             }
             match header.kind {
                 Kind::Reply => self.answers.push((header.request, Ok(body))),
-                Kind::Failure => self.answers.push((header.request, Err(status_of(body)))),
+                Kind::Failure => self.answers.push((header.request, Err(decode_status(body)))),
                 Kind::Pong => {
                     let was_asked = std::mem::take(&mut self.is_pinging);
                     let took = self.outbox.pong().or_else(|| was_asked.then(|| self.pinged.elapsed()));
@@ -398,12 +400,6 @@ fn header_of(queued: &Queued, now: Instant) -> Header {
         u32::try_from(remaining).unwrap_or(u32::MAX).max(1)
     });
     header
-}
-
-pub(crate) fn status_of(mut body: Bytes) -> Status {
-    let code = if body.is_empty() { StatusCode::Failed } else { StatusCode::from_wire(body.get_u8()) };
-    body.truncate(Status::TEXT_MAX);
-    Status::new(code, String::from_utf8_lossy(&body))
 }
 
 /// How long new sends are paused before a renewal fails the remaining calls. It is long enough for quick calls to

@@ -5,19 +5,9 @@ use quorate_transport::Refusal;
 use tokio::time::sleep;
 
 use super::Route;
-use crate::Stream;
-use crate::boots::Standing;
-use crate::frame::FrameReader;
-use crate::guests::Invitation;
-use crate::handshake::{self, Class, HandshakeError, Hello, within};
-
-/// An established connection.
-pub(crate) struct Dialled {
-    pub(crate) stream: Stream,
-    pub(crate) reader: FrameReader,
-    pub(crate) theirs: Hello,
-    pub(crate) standing: Standing,
-}
+use crate::frame::{Class, FrameReader, Invitation};
+use crate::handshake::{self, Dialled, HandshakeError, Hello, within};
+use crate::stream::Stream;
 
 /// One connection attempt.
 impl Route {

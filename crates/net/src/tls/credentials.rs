@@ -15,7 +15,7 @@ use super::Tls;
 use super::names::Identity;
 use super::secret::Keys;
 use super::verify::{Chains, Side};
-use crate::Stream;
+use crate::stream::Stream;
 
 /// What a peer has presented: its key or certificate, and then any intermediates.
 type Chain = Vec<CertificateDer<'static>>;

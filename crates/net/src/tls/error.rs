@@ -112,6 +112,8 @@ impl TlsError {
     }
 }
 
+quorate_core::impl_has_outcome!(TlsError);
+
 /// Maps an invalid node name to a refusal, because retrying cannot fix it.
 pub(crate) fn refusal_of_config(error: &TlsError) -> Option<Refusal> {
     match error {

@@ -9,8 +9,8 @@ use rustls::pki_types::CertificateDer;
 
 use super::ahead::ReadAhead;
 use super::{ALPN, Tls};
+use crate::stream::{Accepted, Acceptor, Connector, Stream};
 use crate::waiter::Used;
-use crate::{Accepted, Acceptor, Connector, Stream};
 
 /// A [`Connector`] that adds TLS, from [`Tls::connector`].
 ///

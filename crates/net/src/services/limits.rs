@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use quorate_core::NodeId;
 use quorate_transport::{Lane, ProtocolId, Status, StatusCode};
 
-use crate::EndpointConfig;
+use crate::config::EndpointConfig;
 
 /// Per-protocol and per-peer limits on calls in progress. Clones share the counts.
 #[derive(Clone)]
@@ -25,10 +25,10 @@ struct Limit {
 }
 
 /// A permit for one call under its protocol's limit.
-pub(super) struct Place(Option<Arc<Limit>>);
+pub(crate) struct Place(Option<Arc<Limit>>);
 
 /// One peer's usage across its connections. Control calls are counted separately so that others cannot starve them.
-pub(super) struct Share {
+pub(crate) struct Share {
     control: Counts,
     others: Counts,
     calls_max: usize,
@@ -42,7 +42,7 @@ struct Counts {
 }
 
 /// One handler's part of that usage, released on drop.
-pub(super) struct Taken {
+pub(crate) struct Taken {
     share: Arc<Share>,
     lane: Lane,
     len: usize,
@@ -60,7 +60,7 @@ impl CallLimits {
     }
 
     /// Returns a peer's usage, which all its connections share.
-    pub(super) fn share(&self, peer: NodeId) -> Arc<Share> {
+    pub(crate) fn share(&self, peer: NodeId) -> Arc<Share> {
         let mut peers = self.0.peers.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(share) = peers.get(&peer).and_then(Weak::upgrade) {
             return share;
@@ -78,7 +78,7 @@ impl CallLimits {
 
     /// Acquires a permit for a call of this protocol, if one is free.
     #[inline]
-    pub(super) fn place(&self, protocol: ProtocolId) -> Result<Place, Status> {
+    pub(crate) fn place(&self, protocol: ProtocolId) -> Result<Place, Status> {
         let Some(limit) = self.0.protocols.get(&protocol) else { return Ok(Place(None)) };
         let place = Place(Some(limit.clone()));
         if limit.calls.fetch_add(1, Ordering::Relaxed) < limit.max {
@@ -109,7 +109,7 @@ impl Share {
     /// Checks that the peer may start another call of this length on this lane. A call that alone exceeds the byte
     /// limit may run only when no other does.
     #[inline]
-    pub(super) fn check(&self, lane: Lane, len: usize) -> Result<(), Status> {
+    pub(crate) fn check(&self, lane: Lane, len: usize) -> Result<(), Status> {
         let Counts { calls, bytes } = self.counts(lane);
         let calls = calls.load(Ordering::Relaxed);
         let bytes = bytes.load(Ordering::Relaxed);
@@ -126,7 +126,7 @@ impl Share {
     }
 
     /// Counts a call whose handler is pending. Handlers that are immediately ready are not counted.
-    pub(super) fn take(self: &Arc<Self>, lane: Lane, len: usize) -> Taken {
+    pub(crate) fn take(self: &Arc<Self>, lane: Lane, len: usize) -> Taken {
         let counts = self.counts(lane);
         counts.calls.fetch_add(1, Ordering::Relaxed);
         counts.bytes.fetch_add(len, Ordering::Relaxed);
