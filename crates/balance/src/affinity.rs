@@ -5,10 +5,11 @@
 
 use std::sync::Arc;
 
+use quorate_core::internal::splitmix;
 use quorate_resilience::NodeId;
 use quorate_ring::{Change, KeyHash, Node, Ring, RingConfig};
 
-use crate::routes::{Eligible, Member, Tier, mix};
+use crate::routes::{Eligible, Member, Tier};
 
 /// The placement of keys. It holds unhealthy backends too, so a change of health needs no rebuild.
 #[derive(Clone)]
@@ -82,7 +83,7 @@ impl Affinity {
         let mut nearest = None;
         let mut distance = f64::INFINITY;
         for (id, points) in &self.heavy {
-            let uniform = (mix(!key.get() ^ id.get()) >> 11) as f64 / (1u64 << 53) as f64;
+            let uniform = (splitmix(!key.get() ^ id.get()) >> 11) as f64 / (1u64 << 53) as f64;
             // The draw is at least `uniform`, which saves most logarithms.
             if uniform < distance * points {
                 let drawn = -(-uniform).ln_1p() / points;
@@ -103,7 +104,7 @@ impl Affinity {
 
 /// A number in `0..1` that depends only on the key and the backend.
 fn score(key: KeyHash, id: NodeId) -> f32 {
-    (mix(key.get() ^ id.get()) >> 40) as f32 / (1 << 24) as f32
+    (splitmix(key.get() ^ id.get()) >> 40) as f32 / (1 << 24) as f32
 }
 
 const POINTS_PER_WEIGHT: f64 = 160.0;

@@ -157,26 +157,44 @@ mod fields {
 
     use super::{Duration, Policy, Rate};
 
-    macro_rules! fields {
-        ($($name:ident: $type:ty = $read:expr;)*) => {$(
-            pub(super) fn $name<'de, D: Deserializer<'de>>(deserializer: D) -> Result<$type, D::Error> {
-                $read(deserializer).map_err(|error: D::Error| {
-                    Error::custom(format_args!("`{}`: {}", stringify!($name), error.to_string().trim_end()))
-                })
-            }
-        )*};
+    pub(super) fn policy<'de, D: Deserializer<'de>>(input: D) -> Result<Policy, D::Error> {
+        named("policy", Deserialize::deserialize(input))
     }
 
-    fields! {
-        policy: Policy = Deserialize::deserialize;
-        zone: Option<String> = Deserialize::deserialize;
-        zone_failover_below: Rate = Deserialize::deserialize;
-        slow_start: Duration = deserialize_duration;
-        ewma_decay: Duration = deserialize_duration;
-        silence_max: Duration = deserialize_duration;
-        panic_below: Rate = Deserialize::deserialize;
-        seed: Option<u64> = Deserialize::deserialize;
-        name: String = Deserialize::deserialize;
+    pub(super) fn zone<'de, D: Deserializer<'de>>(input: D) -> Result<Option<String>, D::Error> {
+        named("zone", Deserialize::deserialize(input))
+    }
+
+    pub(super) fn zone_failover_below<'de, D: Deserializer<'de>>(input: D) -> Result<Rate, D::Error> {
+        named("zone_failover_below", Deserialize::deserialize(input))
+    }
+
+    pub(super) fn slow_start<'de, D: Deserializer<'de>>(input: D) -> Result<Duration, D::Error> {
+        named("slow_start", deserialize_duration(input))
+    }
+
+    pub(super) fn ewma_decay<'de, D: Deserializer<'de>>(input: D) -> Result<Duration, D::Error> {
+        named("ewma_decay", deserialize_duration(input))
+    }
+
+    pub(super) fn silence_max<'de, D: Deserializer<'de>>(input: D) -> Result<Duration, D::Error> {
+        named("silence_max", deserialize_duration(input))
+    }
+
+    pub(super) fn panic_below<'de, D: Deserializer<'de>>(input: D) -> Result<Rate, D::Error> {
+        named("panic_below", Deserialize::deserialize(input))
+    }
+
+    pub(super) fn seed<'de, D: Deserializer<'de>>(input: D) -> Result<Option<u64>, D::Error> {
+        named("seed", Deserialize::deserialize(input))
+    }
+
+    pub(super) fn name<'de, D: Deserializer<'de>>(input: D) -> Result<String, D::Error> {
+        named("name", Deserialize::deserialize(input))
+    }
+
+    fn named<T, E: Error>(field: &str, value: Result<T, E>) -> Result<T, E> {
+        value.map_err(|error| E::custom(format_args!("`{field}`: {}", error.to_string().trim_end())))
     }
 }
 

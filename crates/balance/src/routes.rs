@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use quorate_core::internal::splitmix;
 use quorate_resilience::{NodeId, Time};
 
 use crate::affinity::Affinity;
@@ -285,7 +286,7 @@ impl Random {
     pub(crate) fn next(&self) -> u64 {
         let state = self.0.load(Relaxed).wrapping_add(0x9e37_79b9_7f4a_7c15);
         self.0.store(state, Relaxed);
-        mix(state)
+        splitmix(state)
     }
 }
 
@@ -299,12 +300,4 @@ fn better<'a, T>(first: &'a Member<T>, second: &'a Member<T>, now: Option<Time>)
     };
     // `|` avoids a branch that would be mispredicted half of the time.
     if is_first_better | !second.may_relieve(first) { first } else { second }
-}
-
-/// The SplitMix64 finaliser.
-#[inline]
-pub(crate) fn mix(word: u64) -> u64 {
-    let word = (word ^ (word >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let word = (word ^ (word >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    word ^ (word >> 31)
 }

@@ -3,6 +3,7 @@
 use alloc::vec::Vec;
 use core::str::FromStr;
 
+use quorate_core::internal::write_varint;
 use quorate_core::{StoreId, wire};
 
 use crate::Error;
@@ -78,12 +79,8 @@ pub fn parse_pair<A: FromStr, B: FromStr>(
     Ok((first.parse().map_err(|_| malformed(0))?, second.parse().map_err(|_| malformed(first.len() + 1))?))
 }
 
-pub fn put_varint(out: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        out.push(value as u8 | 0x80);
-        value >>= 7;
-    }
-    out.push(value as u8);
+pub fn put_varint(out: &mut Vec<u8>, value: u64) {
+    write_varint(value, |byte| out.push(byte));
 }
 
 pub fn put_store(out: &mut Vec<u8>, store: StoreId) {

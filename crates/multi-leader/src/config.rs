@@ -154,7 +154,7 @@ impl Checkable for Config {
 }
 
 #[cfg(feature = "serde")]
-quorate_storage::serde_config! {
+quorate_core::serde_config! {
     Config::new(node: NodeId) {
         links: BTreeMap<NodeId, Scope>,
         conflicts: Conflicts,

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
+use quorate_core::Backoff;
 use quorate_cqrs::store::Availability;
 use quorate_cqrs::{Aggregate, BoxError, Checkpoint, Commit, Error, Projection};
 use sqlx::{AssertSqlSafe, PgConnection, Row};
@@ -133,7 +134,7 @@ impl View {
         timeout: Duration,
     ) -> Result<sqlx::Transaction<'static, sqlx::Postgres>, Error> {
         let start = Instant::now();
-        let mut pause = PAUSE_MIN;
+        let mut backoff = Backoff::doubling(PAUSE_MIN, PAUSE_MAX);
         let mut patience = HANDOVER_MIN;
         loop {
             let view = self.clone();
@@ -151,8 +152,7 @@ impl View {
             if left.is_zero() {
                 return Err(Error::timeout(position, reached.unwrap_or(0)));
             }
-            sleep(pause.min(left)).await;
-            pause = PAUSE_MAX.min(pause * 2);
+            sleep(backoff.next_pause().min(left)).await;
         }
     }
 

@@ -1,3 +1,4 @@
+use quorate_core::internal::write_varint;
 use quorate_core::wire;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -40,12 +41,8 @@ impl Writer {
         Self(bytes)
     }
 
-    pub(crate) fn number(&mut self, mut number: u64) {
-        while number >= 0x80 {
-            self.0.push(number as u8 | 0x80);
-            number >>= 7;
-        }
-        self.0.push(number as u8);
+    pub(crate) fn number(&mut self, number: u64) {
+        write_varint(number, |byte| self.0.push(byte));
     }
 
     pub(crate) fn finish(mut self) -> Vec<u8> {

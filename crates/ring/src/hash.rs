@@ -2,6 +2,8 @@ use core::fmt;
 use core::str::FromStr;
 
 use quorate_core::NodeId;
+// The function that the specification of `PlacementId` calls `mix`.
+pub(crate) use quorate_core::internal::splitmix as mix;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::Error;
@@ -145,15 +147,6 @@ pub(crate) fn point_hash(node: NodeId, point: u32) -> u64 {
 /// A node's seed, for placements without virtual nodes.
 pub(crate) fn node_seed(node: NodeId) -> u64 {
     xxh3_64(&node.get().to_le_bytes())
-}
-
-/// A permutation of 64 bits in which every bit of the input reaches every bit of the result (the finaliser
-/// of MurmurHash3, Appleby 2011, with the constants of Stafford's variant 13).
-#[inline]
-pub(crate) const fn mix(word: u64) -> u64 {
-    let word = (word ^ (word >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let word = (word ^ (word >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    word ^ (word >> 31)
 }
 
 /// A number below `bound`, from the upper bits of a hash (Lemire 2019, "Fast random integer generation in

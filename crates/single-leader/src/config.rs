@@ -167,7 +167,7 @@ impl Checkable for Config {
 }
 
 #[cfg(feature = "serde")]
-quorate_storage::serde_config! {
+quorate_core::serde_config! {
     Config::new(node: NodeId, members: BTreeSet<NodeId>) {
         start: Start,
         acknowledge: Acknowledge,

@@ -17,6 +17,9 @@ mod serde_config;
 pub mod shared;
 pub mod wire;
 
+#[cfg(feature = "leaders")]
+pub use quorate_core::serde_config as core_serde_config;
+
 #[cfg(feature = "backup")]
 pub use crate::backup::source::{HintSource, Source};
 

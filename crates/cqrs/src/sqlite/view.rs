@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use quorate_core::Backoff;
 use rusqlite::{Connection, OptionalExtension, Transaction};
 use tokio::time::{Instant, sleep};
 
@@ -121,7 +122,7 @@ impl View {
         mut query: impl FnOnce(&Connection) -> Result<T, BoxError> + Send + 'static,
     ) -> Result<T, Error> {
         let start = Instant::now();
-        let mut pause = PAUSE_MIN;
+        let mut backoff = Backoff::doubling(PAUSE_MIN, PAUSE_MAX);
         loop {
             let name = self.name.clone();
             let attempt = self.database.read(move |transaction| {
@@ -139,8 +140,7 @@ impl View {
             if left.is_zero() {
                 return Err(Error::Timeout { position, reached, source: None });
             }
-            sleep(pause.min(left)).await;
-            pause = PAUSE_MAX.min(pause * 2);
+            sleep(backoff.next_pause().min(left)).await;
         }
     }
 

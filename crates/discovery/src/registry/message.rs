@@ -5,6 +5,7 @@ mod frozen;
 
 use bytes::Bytes;
 use quorate_core::wire::Error;
+use quorate_core::wire_enum;
 use quorate_raft::CommandError;
 use quorate_transport::Access;
 
@@ -58,47 +59,35 @@ impl Request {
     }
 }
 
-fn tagged(out: &mut Vec<u8>, tag: u8, value: &impl Wire) {
-    out.push(tag);
-    value.write(out);
-}
+wire_enum!(Request {
+    0 => Put(lease),
+    1 => Revoke(lease),
+    2 => Renew(lease),
+    3 => Forwarded(lease),
+    4 => List { service, known },
+});
 
-impl Wire for Request {
-    fn write(&self, out: &mut Vec<u8>) {
-        match self {
-            Self::Put(lease) => tagged(out, 0, lease),
-            Self::Revoke(lease) => tagged(out, 1, lease),
-            Self::Renew(lease) => tagged(out, 2, lease),
-            Self::Forwarded(lease) => tagged(out, 3, lease),
-            Self::List { service, known } => {
-                tagged(out, 4, service);
-                known.write(out);
-            }
-        }
-    }
+wire_enum!(Command {
+    0 => Put(lease),
+    1 => Revoke(lease),
+    2 => Expire(revisions),
+});
 
-    fn read(reader: &mut Reader<'_>) -> Result<Self, Error> {
-        Ok(match reader.u8()? {
-            0 => Self::Put(Wire::read(reader)?),
-            1 => Self::Revoke(Wire::read(reader)?),
-            2 => Self::Renew(Wire::read(reader)?),
-            3 => Self::Forwarded(Wire::read(reader)?),
-            4 => Self::List { service: Wire::read(reader)?, known: reader.u64()? },
-            _ => return Err(Error::Field("request")),
-        })
-    }
-}
-
+/// Each kind of renewal has a tag of its own, which `wire_enum!` cannot express.
 impl Wire for Response {
     fn write(&self, out: &mut Vec<u8>) {
         match self {
             Self::Done => out.push(0),
-            Self::Refused(reason) => tagged(out, 1, reason),
+            Self::Refused(reason) => {
+                out.push(1);
+                reason.write(out);
+            }
             Self::Renewed(Renewal::Current) => out.push(2),
             Self::Renewed(Renewal::Outdated) => out.push(3),
             Self::Renewed(Renewal::Replaced) => out.push(4),
             Self::Listed { digest, instances } => {
-                tagged(out, 5, digest);
+                out.push(5);
+                digest.write(out);
                 instances.write(out);
             }
         }
@@ -113,25 +102,6 @@ impl Wire for Response {
             4 => Self::Renewed(Renewal::Replaced),
             5 => Self::Listed { digest: reader.u64()?, instances: Wire::read(reader)? },
             _ => return Err(Error::Field("response")),
-        })
-    }
-}
-
-impl Wire for Command {
-    fn write(&self, out: &mut Vec<u8>) {
-        match self {
-            Self::Put(lease) => tagged(out, 0, lease),
-            Self::Revoke(lease) => tagged(out, 1, lease),
-            Self::Expire(revisions) => tagged(out, 2, revisions),
-        }
-    }
-
-    fn read(reader: &mut Reader<'_>) -> Result<Self, Error> {
-        Ok(match reader.u8()? {
-            0 => Self::Put(Wire::read(reader)?),
-            1 => Self::Revoke(Wire::read(reader)?),
-            2 => Self::Expire(Wire::read(reader)?),
-            _ => return Err(Error::Field("command")),
         })
     }
 }

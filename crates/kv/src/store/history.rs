@@ -5,12 +5,11 @@ use std::collections::BTreeMap;
 use std::io;
 
 use bytes::Bytes;
-use quorate_core::wire::Reader;
 
 use super::rows::{self, HISTORY, OVERHEAD_BYTES, Record, key_row, numbered_row};
 use super::tables::View;
 use crate::Revision;
-use crate::types::wire::{self, Wire, wire_struct};
+use crate::types::wire::{self, Reader, SliceReader, Wire, wire_struct};
 
 pub(super) struct HistoryRecord {
     /// The row's length in a snapshot, where it has both records. Replicas of all releases count that against the limit.
@@ -40,9 +39,9 @@ impl HistoryRecord {
 
     /// Decodes all but `previous`.
     pub(super) fn decode_head(stored: &[u8]) -> io::Result<Self> {
-        let read = |reader: &mut Reader<&[u8]>| {
+        let read = |reader: &mut SliceReader<'_>| {
             let full_bytes = reader.varint()?;
-            let put_bytes = reader.optional(Reader::varint)?;
+            let put_bytes = reader.optional(SliceReader::varint)?;
             reader.rest();
             Ok(Self { full_bytes, put_bytes, previous: None })
         };

@@ -4,12 +4,12 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::wire::{Error, Reader};
+use quorate_core::wire::Error;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::row_key::RowKey;
 use super::tables::invalid;
-use crate::types::wire::{self, Wire, wire_struct};
+use crate::types::wire::{self, Reader, SliceReader, Wire, wire_struct};
 use crate::{Change, Entry, Keys, LeaseId, Revision, Usage};
 
 /// A lease and a key, to nothing.
@@ -74,9 +74,9 @@ pub(super) struct RecordHead {
 
 impl RecordHead {
     pub(super) fn decode(key: &[u8], stored: &[u8]) -> io::Result<Self> {
-        let read = |reader: &mut Reader<&[u8]>| {
+        let read = |reader: &mut SliceReader<'_>| {
             let [_, create_revision, version] = [reader.varint()?, reader.varint()?, reader.varint()?];
-            let lease = reader.optional(Reader::varint)?.map(LeaseId::from);
+            let lease = reader.optional(SliceReader::varint)?.map(LeaseId::from);
             let length = usize::try_from(reader.varint()?).map_err(|_| Error::Short)?;
             let cost = cost(key, reader.bytes(length)?);
             Ok(if version > 0 { Self { create_revision, version, lease, cost } } else { Self::default() })

@@ -5,7 +5,7 @@ use quorate_transport::{Codec, CodecError, SelfDescribing};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::types::wire::wire_struct;
+use crate::types::wire::{Reader, Wire, wire_struct};
 use crate::{Error, LeaseId};
 
 /// The store's logical clock. An empty store has revision 1, and each transaction that changes a key adds one.

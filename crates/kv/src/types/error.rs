@@ -9,7 +9,7 @@ pub use quorate_core::{HasOutcome, Outcome};
 #[doc(no_inline)]
 pub use quorate_raft::client::ClientError;
 
-use crate::types::wire::wire_enum;
+use crate::types::wire::{Reader, Wire, wire_enum};
 use crate::{LeaseId, Revision};
 
 /// A failed call. All but [`Client`](Self::Client) and `Sharded` have changed nothing.

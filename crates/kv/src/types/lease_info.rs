@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::wire::wire_struct;
+use super::wire::{Reader, Wire, wire_struct};
 use crate::LeaseId;
 
 /// A lease, from [`Kv::leases`](crate::Kv::leases).

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use crate::types::error::{Refusal, Size};
-use crate::types::wire::{wire_enum, wire_struct};
+use crate::types::wire::{Reader, Wire, wire_enum, wire_struct};
 use crate::{Entry, Keys, LeaseId, Revision};
 
 /// An atomic if-then-else over any keys, for [`Kv::txn`](crate::Kv::txn).

@@ -1,5 +1,5 @@
 use crate::Revision;
-use crate::types::wire::wire_struct;
+use crate::types::wire::{Reader, Wire, wire_struct};
 
 /// The store's capacity. It is replicated: change it with [`Kv::set_limits`](crate::Kv::set_limits).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -3,12 +3,16 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_core::internal::write_varint;
 use quorate_core::wire::{self, Buffer, Error};
+pub(crate) use quorate_core::{wire_enum, wire_struct};
 use quorate_transport::Scratch;
 
 use crate::Keys;
 
 pub(crate) type Reader = wire::Reader<Bytes>;
+/// Reads a record in place, without a `Bytes` that owns it.
+pub(crate) type SliceReader<'a> = wire::Reader<&'a [u8]>;
 
 pub(crate) trait Wire: Sized {
     fn write(&self, out: &mut Vec<u8>);
@@ -43,52 +47,6 @@ pub(crate) fn decode_with<B: Buffer, T>(
     reader.finish().map(|()| value)
 }
 
-/// Encodes a struct as its fields in the listed order.
-macro_rules! wire_struct {
-    ($name:ident { $($field:ident),* }) => {
-        impl $crate::types::wire::Wire for $name {
-            fn write(&self, out: &mut Vec<u8>) {
-                let Self { $($field),* } = self;
-                $($field.write(out);)*
-            }
-
-            fn read(reader: &mut $crate::types::wire::Reader) -> Result<Self, quorate_core::wire::Error> {
-                Ok(Self { $($field: $crate::types::wire::Wire::read(reader)?),* })
-            }
-        }
-    };
-}
-
-/// Encodes an enum as a tag and the variant's fields.
-macro_rules! wire_enum {
-    ($name:ident { $($tag:literal => $variant:ident $({ $($field:ident),* })? $(($inner:ident))?,)* }) => {
-        impl $crate::types::wire::Wire for $name {
-            fn write(&self, out: &mut Vec<u8>) {
-                match self {
-                    $(Self::$variant $({ $($field),* })? $(($inner))? => {
-                        out.push($tag);
-                        $($($field.write(out);)*)?
-                        $($inner.write(out);)?
-                    })*
-                }
-            }
-
-            fn read(reader: &mut $crate::types::wire::Reader) -> Result<Self, quorate_core::wire::Error> {
-                Ok(match reader.u8()? {
-                    $($tag => {
-                        $($(let $field = $crate::types::wire::Wire::read(reader)?;)*)?
-                        $(let $inner = $crate::types::wire::Wire::read(reader)?;)?
-                        Self::$variant $({ $($field),* })? $(($inner))?
-                    })*
-                    _ => return Err(quorate_core::wire::Error::Field(stringify!($name))),
-                })
-            }
-        }
-    };
-}
-
-pub(crate) use {wire_enum, wire_struct};
-
 /// Encoded values, each after its length. They are decoded only where they are used.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(crate) struct Packed(pub(crate) Bytes);
@@ -122,12 +80,7 @@ impl Wire for Packed {
 
 impl Wire for u64 {
     fn write(&self, out: &mut Vec<u8>) {
-        let mut rest = *self;
-        while rest >= 0x80 {
-            out.push(rest as u8 | 0x80);
-            rest >>= 7;
-        }
-        out.push(rest as u8);
+        write_varint(*self, |byte| out.push(byte));
     }
 
     fn read(reader: &mut Reader) -> Result<Self, Error> {
@@ -180,7 +133,9 @@ impl Wire for Keys {
     fn write(&self, out: &mut Vec<u8>) {
         write_bytes(self.start(), out);
         self.end().is_some().write(out);
-        self.end().into_iter().for_each(|end| write_bytes(end, out));
+        if let Some(end) = self.end() {
+            write_bytes(end, out);
+        }
     }
 
     fn read(reader: &mut Reader) -> Result<Self, Error> {
@@ -192,7 +147,9 @@ impl Wire for Keys {
 impl<T: Wire> Wire for Option<T> {
     fn write(&self, out: &mut Vec<u8>) {
         self.is_some().write(out);
-        self.iter().for_each(|value| value.write(out));
+        if let Some(value) = self {
+            value.write(out);
+        }
     }
 
     fn read(reader: &mut Reader) -> Result<Self, Error> {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_core::internal::write_varint;
 use quorate_core::{NodeId, wire};
 
 use crate::config::is_address;
@@ -237,12 +238,11 @@ fn read_sized<'a>(reader: &mut Reader<'a>, field: &'static str, max: usize) -> R
 trait Sink {
     fn put(&mut self, bytes: &[u8]) -> &mut Self;
 
-    fn varint(&mut self, mut value: u64) -> &mut Self {
-        while value >= 0x80 {
-            self.put(&[value as u8 | 0x80]);
-            value >>= 7;
-        }
-        self.put(&[value as u8])
+    fn varint(&mut self, value: u64) -> &mut Self {
+        write_varint(value, |byte| {
+            self.put(&[byte]);
+        });
+        self
     }
 
     fn sized(&mut self, bytes: &[u8]) -> &mut Self {

@@ -9,6 +9,7 @@ use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
+use quorate_core::internal::fs::rename_durably;
 use quorate_core::{ClusterId, NodeId};
 use quorate_raft::Log;
 use quorate_raft::recovery::offline::Replica;
@@ -205,8 +206,7 @@ fn write_id(directory: &Path, node: NodeId) -> io::Result<()> {
     let mut file = File::create(&partial)?;
     writeln!(file, "{ID_HEADER}{node}")?;
     file.sync_all()?;
-    fs::rename(partial, directory.join(ID_FILE))?;
-    if cfg!(unix) { File::open(directory)?.sync_all() } else { Ok(()) }
+    rename_durably(&partial, &directory.join(ID_FILE))
 }
 
 const JOINED: &str = ".joined";

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{Either, join_all, select};
-use quorate_core::{NodeId, Rng};
+use quorate_core::{Backoff, NodeId, Rng};
 use quorate_transport::{AddressError, Refusal, Transport};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -224,7 +224,7 @@ impl Link {
         attempts: &mut Attempts,
     ) -> Result<Answer, Failure> {
         let mut patience = self.config.attempt_timeout;
-        let mut pause = PAUSE_MIN;
+        let mut backoff = retry_backoff();
         let mut request = Cow::Borrowed(request);
         loop {
             let start = Instant::now();
@@ -244,6 +244,7 @@ impl Link {
             if !(failure.code.is_transient() && may_repeat) {
                 return Err(failure);
             }
+            let pause = backoff.next_pause();
             // The last attempt needs time for an answer, or it would turn a known outcome into an unknown one.
             if Instant::now() + pause + start.elapsed() / 2 >= attempts.deadline {
                 return Err(self.give_up(failure, attempts));
@@ -255,15 +256,14 @@ impl Link {
             if let Request::Poll { wait, .. } = request.to_mut() {
                 *wait = Duration::ZERO;
             }
-            Box::pin(self.back_off(&mut pause)).await;
+            Box::pin(self.back_off(pause)).await;
         }
     }
 
-    /// Sleeps for a random part of `pause`, so that calls that were refused together do not return together, and doubles it.
-    pub(super) async fn back_off(&self, pause: &mut Duration) {
+    /// Sleeps for a random part of `pause`, so that calls that were refused together do not return together.
+    pub(super) async fn back_off(&self, pause: Duration) {
         let mut rng = Rng::from_seed(self.retries.fetch_add(1, Relaxed));
-        sleep(rng.duration(Duration::ZERO..*pause)).await;
-        *pause = PAUSE_MAX.min(*pause * 2);
+        sleep(rng.duration(Duration::ZERO..pause)).await;
     }
 
     /// The failure of a call that has used up its time. It is final if a further call would get the same answer.
@@ -484,7 +484,12 @@ impl Drop for Silence<'_> {
     }
 }
 
-pub(super) const PAUSE_MIN: Duration = Duration::from_millis(5);
+/// The longest pause before each retry of one call. [`Link::back_off`] adds the jitter.
+pub(super) fn retry_backoff() -> Backoff {
+    Backoff::doubling(PAUSE_MIN, PAUSE_MAX)
+}
+
+const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 const SILENCE_MIN: Duration = Duration::from_millis(20);
 const LEADER_INTERVAL: Duration = Duration::from_millis(500);

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use tokio::time::{Instant, timeout_at};
 
-use super::link::{Answer, Attempts, Link, PAUSE_MIN, Route};
+use super::link::{Answer, Attempts, Link, Route, retry_backoff};
 use super::protocol::{Code, Failure, Reply, Request};
 use super::server::{Caller, Responder};
 use super::{ClientError, Consistency};
@@ -49,7 +49,7 @@ impl Link {
             let Route::Local(responder) = &link.route else {
                 unreachable!("the caller has checked the route")
             };
-            let mut pause = PAUSE_MIN;
+            let mut backoff = retry_backoff();
             loop {
                 let attempt = responder.read(consistency, link.token(), read.clone());
                 let failure = match within(attempts.deadline, attempt).await {
@@ -62,10 +62,11 @@ impl Link {
                 if failure.code == Code::ForeignToken {
                     link.forget_token();
                 }
+                let pause = backoff.next_pause();
                 if !failure.code.is_transient() || Instant::now() + pause >= attempts.deadline {
                     return Err(attempts.error(failure));
                 }
-                Box::pin(link.back_off(&mut pause)).await;
+                Box::pin(link.back_off(pause)).await;
             }
         };
         self.admit(call).await

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use quorate_core::Outcome;
+use quorate_core::{Backoff, Outcome};
 use tokio::time::{Instant, sleep};
 
 use super::proposals::{Prepared, prepare, response};
@@ -126,12 +126,12 @@ impl AnyNode {
 struct Retries {
     start: Instant,
     timeout: Duration,
-    pause: Duration,
+    backoff: Backoff,
 }
 
 impl Retries {
     fn new(timeout: Duration) -> Self {
-        Self { start: Instant::now(), timeout, pause: timeout / 256 }
+        Self { start: Instant::now(), timeout, backoff: Backoff::doubling(timeout / 256, timeout / 8) }
     }
 
     /// Waits and returns true if another attempt may succeed.
@@ -153,8 +153,7 @@ impl Retries {
         if !is_transient || self.start.elapsed() / 2 >= self.timeout {
             return false;
         }
-        sleep(self.pause).await;
-        self.pause = self.pause.saturating_mul(2).min(self.timeout / 8);
+        sleep(self.backoff.next_pause()).await;
         true
     }
 }

@@ -1,4 +1,6 @@
-use super::item::{Symbol, mix};
+use quorate_core::internal::splitmix;
+
+use super::item::Symbol;
 
 /// A coded symbol: the sum of the items that map to it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -40,7 +42,7 @@ pub(super) struct Places {
 
 impl Places {
     pub(super) fn of(symbol: Symbol) -> Self {
-        Self { next: 0, state: mix(symbol.0 ^ STREAM) }
+        Self { next: 0, state: splitmix(symbol.0 ^ STREAM) }
     }
 
     pub(super) fn peek(&self) -> u64 {
@@ -56,7 +58,7 @@ impl Iterator for Places {
         self.state = self.state.wrapping_add(GOLDEN);
         // A 53-bit number in (0, 1]. Only square roots and divisions follow, which give identical results on all
         // machines.
-        let unit = ((mix(self.state) >> 11) + 1) as f64 / (1_u64 << 53) as f64;
+        let unit = ((splitmix(self.state) >> 11) + 1) as f64 / (1_u64 << 53) as f64;
         let gap = (place as f64 + 1.5) * (1.0 / unit.sqrt() - 1.0);
         self.next = place.saturating_add((gap.ceil() as u64).max(1));
         Some(place)

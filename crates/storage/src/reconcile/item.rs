@@ -1,6 +1,7 @@
 use std::fmt;
 use std::hash::Hasher;
 
+use quorate_core::internal::splitmix;
 use siphasher::sip128::{Hasher128, SipHasher13};
 
 /// The hash key for items, which prevents crafted collisions.
@@ -71,15 +72,8 @@ impl Symbol {
 
     /// The checksum that shows a coded symbol to hold a single item. It is nonlinear, or a sum of several would pass.
     pub(super) const fn check(self) -> u32 {
-        (mix(self.0) >> 32) as u32
+        (splitmix(self.0) >> 32) as u32
     }
-}
-
-/// The finalizer of SplitMix64.
-pub(super) const fn mix(mut bits: u64) -> u64 {
-    bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    bits ^ (bits >> 31)
 }
 
 /// The number of ranges in the hash space.

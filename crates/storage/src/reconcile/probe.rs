@@ -1,5 +1,6 @@
+use quorate_core::internal::splitmix;
+
 use super::cells::Cell;
-use super::item::mix;
 
 /// Estimates the number of differences from four bits for each of a few coded symbols.
 ///
@@ -63,5 +64,5 @@ impl Probe {
 }
 
 fn mark(cell: Cell) -> u8 {
-    (mix(cell.sum ^ u64::from(cell.check).rotate_left(20)) >> 60) as u8
+    (splitmix(cell.sum ^ u64::from(cell.check).rotate_left(20)) >> 60) as u8
 }

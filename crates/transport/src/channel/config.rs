@@ -65,13 +65,13 @@ impl Config {
             node,
             boot: None,
             peers: BTreeSet::new(),
-            peers_max: 1024,
-            loss_timeout: Duration::from_secs(3),
-            frame_bytes_max: 64 << 10,
-            body_max: 4 << 20,
-            queue_messages: 4096,
-            queue_bytes: 16 << 20,
-            calls_max: 1024,
+            peers_max: default::peers_max(),
+            loss_timeout: default::loss_timeout(),
+            frame_bytes_max: default::frame_bytes_max(),
+            body_max: default::body_max(),
+            queue_messages: default::queue_messages(),
+            queue_bytes: default::queue_bytes(),
+            calls_max: default::calls_max(),
         }
     }
 
@@ -170,17 +170,35 @@ fn check<T: PartialOrd + Debug>(
     Err(Invalid { field, value: format!("{value:?}"), range })
 }
 
-/// The defaults of [`Config::new`], as the functions that serde needs.
-#[cfg(feature = "serde")]
+/// The defaults, as functions because serde needs those.
 mod default {
-    macro_rules! fields {
-        ($type:ty: $($field:ident),*) => {$(
-            pub(super) fn $field() -> $type {
-                super::Config::new(0.into(), 0.into()).$field
-            }
-        )*};
+    use std::time::Duration;
+
+    pub(super) fn peers_max() -> usize {
+        1024
     }
 
-    fields!(std::time::Duration: loss_timeout);
-    fields!(usize: peers_max, frame_bytes_max, body_max, queue_messages, queue_bytes, calls_max);
+    pub(super) fn loss_timeout() -> Duration {
+        Duration::from_secs(3)
+    }
+
+    pub(super) fn frame_bytes_max() -> usize {
+        64 << 10
+    }
+
+    pub(super) fn body_max() -> usize {
+        4 << 20
+    }
+
+    pub(super) fn queue_messages() -> usize {
+        4096
+    }
+
+    pub(super) fn queue_bytes() -> usize {
+        16 << 20
+    }
+
+    pub(super) fn calls_max() -> usize {
+        1024
+    }
 }

@@ -6,6 +6,7 @@ use std::ops::Bound::Unbounded;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use quorate_core::internal::fs::{rename_durably, sync_directory};
 use redb::backends::FileBackend;
 use redb::{BackendError, StorageBackend};
 
@@ -66,9 +67,9 @@ impl Files {
 
     pub(super) fn install_partial(&self, is_damaged: bool) -> io::Result<()> {
         if let Some(aside) = if is_damaged { self.name_for_damaged()? } else { None } {
-            fs::rename(&self.path, aside).and_then(|()| self.sync_names())?;
+            rename_durably(&self.path, &aside)?;
         }
-        fs::rename(beside(&self.path, PARTIAL), &self.path).and_then(|()| self.sync_names())
+        rename_durably(&beside(&self.path, PARTIAL), &self.path)
     }
 
     /// The name for a backup of the state at `index`. Fails at the limit, which bad memory or a bug reaches.
@@ -108,7 +109,7 @@ impl Files {
     }
 
     fn sync_names(&self) -> io::Result<()> {
-        if cfg!(unix) { File::open(self.path.with_file_name("."))?.sync_all() } else { Ok(()) }
+        if cfg!(unix) { sync_directory(&self.path.with_file_name(".")) } else { Ok(()) }
     }
 }
 

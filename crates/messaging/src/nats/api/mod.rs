@@ -14,6 +14,7 @@ use async_nats::jetstream::stream::RawMessage;
 use async_nats::{HeaderMap, Message};
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
+use quorate_core::Backoff;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Value, json};
@@ -97,7 +98,7 @@ impl Api {
         let started = Instant::now();
         let mut outcome = Outcome::NotDone;
         let mut patience = self.request_timeout;
-        let mut pause = PAUSE_MIN;
+        let mut backoff = Backoff::doubling(PAUSE_MIN, PAUSE_MAX);
         loop {
             let mut failure = match timeout(patience, attempt()).await {
                 Ok(Ok(answer)) => return Ok(answer),
@@ -113,6 +114,7 @@ impl Api {
             if failure.outcome == Outcome::Unknown {
                 outcome = Outcome::Unknown;
             }
+            let pause = backoff.next_pause();
             if !matches!(failure.cause, Cause::Transient(_))
                 || started.elapsed() + pause >= self.retry_timeout
                 || (outcome, retry) == (Outcome::Unknown, Retry::IfNotDone)
@@ -121,7 +123,6 @@ impl Api {
                 return Err(failure);
             }
             sleep(pause).await;
-            pause = (pause * 2).min(PAUSE_MAX);
         }
     }
 

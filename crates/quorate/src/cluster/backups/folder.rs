@@ -3,12 +3,13 @@
 //! A backup is the folder `TIME-CLUSTER-SERIES`. Its name ends in `.partial` while it is written, and in `.pending` until it is uploaded.
 //! Anything else in the directory, such as the backups of another cluster or series, is left alone.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::SystemTime;
 
 use quorate_core::ClusterId;
+use quorate_core::internal::fs::rename_durably;
 
 use super::Backup;
 use crate::cluster::error::BoxError;
@@ -64,7 +65,7 @@ impl Folder {
         let partial = std::mem::replace(&mut draft.path, pending.clone());
         self.on_disk(move |folder| {
             let earlier = folder.list(PENDING)?;
-            folder.rename(&partial, &pending)?;
+            rename_durably(&partial, &pending)?;
             folder.delete(&earlier)
         })
         .await?;
@@ -78,7 +79,7 @@ impl Folder {
             // The new backup is not in this list, so it stays even if the clock was set back.
             let earlier = folder.list("")?;
             let path = folder.directory.join(draft.name);
-            folder.rename(&draft.path, &path)?;
+            rename_durably(&draft.path, &path)?;
             folder.delete(&earlier[..earlier.len().saturating_sub(keep - 1)])?;
             Ok(path)
         })
@@ -108,11 +109,6 @@ impl Folder {
             fs::remove_dir_all(partial)?;
         }
         Ok(())
-    }
-
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        fs::rename(from, to)?;
-        if cfg!(unix) { File::open(&self.directory)?.sync_all() } else { Ok(()) }
     }
 
     async fn on_disk<T: Send + 'static>(

@@ -4,6 +4,8 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use quorate_core::internal::fs::sync_directory;
+
 /// A file under a temporary name, which is removed on drop. On Unix, only its owner can read it. It is not part of the API.
 #[derive(Debug)]
 pub struct NewFile {
@@ -49,20 +51,3 @@ impl Drop for NewFile {
 fn ensure_absent(path: &Path) -> io::Result<()> {
     fs::symlink_metadata(path).map_or(Ok(()), |_| Err(io::ErrorKind::AlreadyExists.into()))
 }
-
-fn sync_directory(path: &Path) -> io::Result<()> {
-    let mut options = File::options();
-    // A directory opens only with `FILE_FLAG_BACKUP_SEMANTICS`, and a sync needs `FILE_ADD_SUBDIRECTORY`.
-    #[cfg(windows)]
-    {
-        use std::os::windows::fs::OpenOptionsExt;
-        options.custom_flags(0x0200_0000).access_mode(4);
-    }
-    match options.read(true).open(path).and_then(|directory| directory.sync_all()) {
-        // Some network shares cannot sync a directory.
-        Err(error) if cfg!(windows) && error.raw_os_error() == Some(ERROR_INVALID_FUNCTION) => Ok(()),
-        synced => synced,
-    }
-}
-
-const ERROR_INVALID_FUNCTION: i32 = 1;

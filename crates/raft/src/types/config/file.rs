@@ -2,8 +2,8 @@
 
 use std::time::{Duration, SystemTime};
 
-use quorate_core::NodeId;
 use quorate_core::config::duration;
+use quorate_core::{NodeId, serde_config};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 
 use super::Config;
@@ -16,105 +16,84 @@ struct Member {
     address: String,
 }
 
-/// Defines `File`, whose listed fields are copied to and from a `Config` unchanged.
-macro_rules! file {
-    ($($(#[$attribute:meta])* $field:ident: $type:ty,)*) => {
-        #[derive(Deserialize, Serialize)]
-        #[serde(rename = "Config", expecting = "a Raft config", default, deny_unknown_fields)]
-        struct File {
-            node: Option<NodeId>,
-            members: Option<Vec<Member>>,
-            bootstrap: Option<Vec<NodeId>>,
-            addresses: Option<Vec<Member>>,
-            bootstrap_requires_all: Option<bool>,
-            seed: Option<Seed>,
-            $($(#[$attribute])* $field: $type,)*
-        }
-
-        impl File {
-            /// Copies the listed fields, and leaves the others unset.
-            fn from_settings(config: &Config) -> Self {
-                // The pattern is exhaustive, so that a new field of `Config` cannot be left out.
-                let Config {
-                    node: _, bootstrap: _, addresses: _, bootstrap_requires_all: _,
-                    seed: _, repeated: _, grows: _, campaigns_first: _, configuration_bytes_max: _, entry_bytes_max: _, $($field,)*
-                } = *config;
-                let (node, members, bootstrap, addresses, bootstrap_requires_all) = Default::default();
-                let seed = config.seed.clone();
-                Self { node, members, bootstrap, addresses, bootstrap_requires_all, seed, $($field,)* }
-            }
-
-            fn settings(&self, node: NodeId) -> Config {
-                Config { seed: self.seed.clone(), $($field: self.$field,)* ..Config::new(node) }
-            }
-        }
-    };
-}
-
-file! {
-    group: u64,
-    #[serde(with = "duration")]
-    bootstrap_wait: Duration,
-    promote_replaced_disks: bool,
-    #[serde(with = "duration")]
-    change_timeout: Duration,
-    format_version: u8,
-    format_revision: u8,
-    manual_version_commit: bool,
-    #[serde(with = "duration")]
-    election_timeout_min: Duration,
-    #[serde(with = "duration")]
-    election_timeout_max: Duration,
-    #[serde(with = "duration")]
-    heartbeat_interval: Duration,
-    pre_vote: bool,
-    check_quorum: bool,
-    piggyback_commits: bool,
-    lease_drift_ppm: Option<u32>,
-    #[serde(with = "duration")]
-    disk_stall_max: Duration,
-    #[serde(with = "duration")]
-    proposal_timeout: Duration,
-    #[serde(with = "duration")]
-    read_timeout: Duration,
-    command_bytes_max: usize,
-    proposals_max: usize,
-    reads_max: usize,
-    uncommitted_bytes_max: usize,
-    append_bytes_max: usize,
-    inflight_messages_max: usize,
-    inflight_bytes_max: usize,
-    tail_bytes_max: usize,
-    apply_bytes_max: usize,
-    snapshot_after_bytes: u64,
-    snapshot_after_entries: Option<u64>,
-    snapshot_keep_entries: u64,
-    snapshot_keep_bytes: Option<u64>,
-    snapshot_part_bytes: usize,
-    snapshot_chunk_bytes: usize,
-    snapshot_bytes_max: u64,
-    apply_on_thread: bool,
-    snapshot_on_thread: bool,
-    start_time: Option<SystemTime>,
-    #[serde(with = "duration")]
-    clock_skew_max: Duration,
-    #[serde(with = "duration::option")]
-    divergence_check_interval: Option<Duration>,
-    quarantine: bool,
-    #[serde(with = "duration::option")]
-    scrub_interval: Option<Duration>,
-    #[serde(with = "duration::option")]
-    sleep_after: Option<Duration>,
-    #[serde(with = "duration")]
-    session_timeout: Duration,
-    sessions_max: usize,
-    session_bytes_max: usize,
-    feed_bytes_max: usize,
+serde_config! {
+    #[derive(Deserialize, Serialize)]
+    #[serde(rename = "Config", expecting = "a Raft config", default, deny_unknown_fields)]
+    struct File for Config except {
+        node: _, bootstrap: _, addresses: _, bootstrap_requires_all: _,
+        repeated: _, grows: _, campaigns_first: _, configuration_bytes_max: _, entry_bytes_max: _,
+    } extra {
+        node: Option<NodeId>,
+        members: Option<Vec<Member>>,
+        bootstrap: Option<Vec<NodeId>>,
+        addresses: Option<Vec<Member>>,
+        bootstrap_requires_all: Option<bool>,
+    } {
+        seed: Option<Seed>,
+        group: u64,
+        #[serde(with = "duration")]
+        bootstrap_wait: Duration,
+        promote_replaced_disks: bool,
+        #[serde(with = "duration")]
+        change_timeout: Duration,
+        format_version: u8,
+        format_revision: u8,
+        manual_version_commit: bool,
+        #[serde(with = "duration")]
+        election_timeout_min: Duration,
+        #[serde(with = "duration")]
+        election_timeout_max: Duration,
+        #[serde(with = "duration")]
+        heartbeat_interval: Duration,
+        pre_vote: bool,
+        check_quorum: bool,
+        piggyback_commits: bool,
+        lease_drift_ppm: Option<u32>,
+        #[serde(with = "duration")]
+        disk_stall_max: Duration,
+        #[serde(with = "duration")]
+        proposal_timeout: Duration,
+        #[serde(with = "duration")]
+        read_timeout: Duration,
+        command_bytes_max: usize,
+        proposals_max: usize,
+        reads_max: usize,
+        uncommitted_bytes_max: usize,
+        append_bytes_max: usize,
+        inflight_messages_max: usize,
+        inflight_bytes_max: usize,
+        tail_bytes_max: usize,
+        apply_bytes_max: usize,
+        snapshot_after_bytes: u64,
+        snapshot_after_entries: Option<u64>,
+        snapshot_keep_entries: u64,
+        snapshot_keep_bytes: Option<u64>,
+        snapshot_part_bytes: usize,
+        snapshot_chunk_bytes: usize,
+        snapshot_bytes_max: u64,
+        apply_on_thread: bool,
+        snapshot_on_thread: bool,
+        start_time: Option<SystemTime>,
+        #[serde(with = "duration")]
+        clock_skew_max: Duration,
+        #[serde(with = "duration::option")]
+        divergence_check_interval: Option<Duration>,
+        quarantine: bool,
+        #[serde(with = "duration::option")]
+        scrub_interval: Option<Duration>,
+        #[serde(with = "duration::option")]
+        sleep_after: Option<Duration>,
+        #[serde(with = "duration")]
+        session_timeout: Duration,
+        sessions_max: usize,
+        session_bytes_max: usize,
+        feed_bytes_max: usize,
+    }
 }
 
 impl Default for File {
     fn default() -> Self {
-        Self::from_settings(&Config::new(0))
+        Self::from_config(&Config::new(0))
     }
 }
 
@@ -129,7 +108,7 @@ impl Serialize for Config {
             bootstrap: self.bootstrap.is_some().then(|| self.initial_members()),
             addresses: Some(addresses.collect()),
             bootstrap_requires_all: Some(self.bootstrap_requires_all),
-            ..File::from_settings(self)
+            ..File::from_config(self)
         };
         file.serialize(serializer)
     }
@@ -138,7 +117,8 @@ impl Serialize for Config {
 impl<'de> Deserialize<'de> for Config {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let file = File::deserialize(deserializer)?;
-        let config = file.settings(file.node.ok_or_else(|| de::Error::missing_field("node"))?);
+        let mut config = Config::new(file.node.ok_or_else(|| de::Error::missing_field("node"))?);
+        file.copy_to(&mut config);
         let with = |members: Vec<Member>| config.members(members.into_iter().map(|it| (it.node, it.address)));
         let mut config = match (file.members, file.bootstrap, file.addresses) {
             (Some(members), None, None) => with(members),

@@ -3,6 +3,7 @@
 use std::any::type_name;
 use std::fmt::{Display, Write};
 
+use quorate_core::internal::splitmix;
 use serde::ser::{self, Serialize, Serializer};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -50,7 +51,7 @@ impl Digest {
     fn integer(kind: Kind, magnitude: u128) -> Self {
         let high = (magnitude >> 64) as u64;
         let low = magnitude as u64;
-        Self::new(kind, if high == 0 { low } else { chain(mix(high), low) }, magnitude == 0)
+        Self::new(kind, if high == 0 { low } else { chain(splitmix(high), low) }, magnitude == 0)
     }
 
     #[inline]
@@ -63,18 +64,10 @@ impl Digest {
     }
 }
 
-/// The finalizer of SplitMix64, which is a bijection.
-#[inline]
-fn mix(mut x: u64) -> u64 {
-    x = (x ^ (x >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-    x = (x ^ (x >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-    x ^ (x >> 31)
-}
-
 /// Hashes an ordered pair.
 #[inline]
 fn chain(first: u64, second: u64) -> u64 {
-    mix(first.wrapping_add(1).wrapping_mul(0x9E37_79B9_7F4A_7C15) ^ second)
+    splitmix(first.wrapping_add(1).wrapping_mul(0x9E37_79B9_7F4A_7C15) ^ second)
 }
 
 /// Whether the order of a collection is known to be part of its value.

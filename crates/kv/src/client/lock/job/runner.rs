@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::{Either, select};
+use quorate_core::Backoff;
 use quorate_driver::Handle;
 use quorate_driver::handle::{Events, Observer, Publisher, ShutdownSignal, Stop, Task, Unhealthy, Watch};
 use quorate_raft::client::{ClientError, Consistency};
@@ -119,7 +120,7 @@ enum End {
 
 impl Worker {
     async fn compete(&self) -> Result<(), Error> {
-        let mut backoff = Backoff::new(&self.job);
+        let mut backoff = failure_backoff(&self.job);
         loop {
             let Ok(acquired) = self.unless_shutdown(self.kv.lock(self.job.key("lock"), self.job.ttl)).await
             else {
@@ -247,26 +248,10 @@ fn failed(error: impl Display) -> End {
     End::Failed(error.to_string())
 }
 
-/// The pauses between failures.
-struct Backoff {
-    next: Duration,
-    max: Duration,
-}
-
-impl Backoff {
-    fn new(job: &Job) -> Self {
-        Self { next: PAUSE_MIN, max: job.interval.map_or(PAUSE_MAX, |interval| interval.min(PAUSE_MAX)) }
-    }
-
-    fn next_pause(&mut self) -> Duration {
-        let pause = self.next.min(self.max);
-        self.next = pause * 2;
-        pause
-    }
-
-    fn reset(&mut self) {
-        self.next = PAUSE_MIN;
-    }
+/// The pauses between failures. No pause is longer than the job's interval.
+fn failure_backoff(job: &Job) -> Backoff {
+    let longest = job.interval.map_or(PAUSE_MAX, |interval| interval.min(PAUSE_MAX));
+    Backoff::doubling(PAUSE_MIN.min(longest), longest)
 }
 
 const PAUSE_MIN: Duration = Duration::from_secs(1);
