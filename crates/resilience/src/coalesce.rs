@@ -5,14 +5,17 @@
 //! # Example
 //!
 //! ```
-//! use std::{io, sync::Arc};
+//! use std::{io, sync::Arc, time::Duration};
 //! use quorate_resilience::coalesce::Coalescer;
+//! use tokio::time::timeout;
 //!
 //! // Each caller gets a clone of the result, so the error is in an `Arc`.
 //! type User = Result<String, Arc<io::Error>>;
 //!
 //! async fn user(users: &Coalescer<u64, User>, id: u64) -> User {
-//!     users.run(id, || async move { fetch_user(id).await.map_err(Arc::new) }).await
+//!     // The timeout is part of the execution, so it ends a hung fetch for all callers.
+//!     let fetch = async move { timeout(Duration::from_secs(2), fetch_user(id)).await? };
+//!     users.run(id, || async move { fetch.await.map_err(Arc::new) }).await
 //! }
 //! # async fn fetch_user(id: u64) -> io::Result<String> { Ok(format!("user {id}")) }
 //! ```
@@ -39,6 +42,9 @@ use self::execution::Execution;
 /// - Any caller that is polled drives the execution. Dropping a caller, or no longer polling it, does not affect the
 ///   others, even if it started the execution.
 /// - The execution is dropped when its last caller is.
+///
+/// Put a timeout inside the execution, as the example does. While calls overlap, each new one joins an execution that hangs,
+/// and keeps it alive.
 ///
 /// A call can join an execution that began before the caller's own write, and so return older data. Put a version in the key
 /// if that matters.
@@ -74,7 +80,7 @@ impl<K: Hash + Eq + Clone, V: Clone> Coalescer<K, V> {
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future affects no other caller. Put a timeout around each call, or inside the execution to end it for all.
+    /// Dropping the future affects no other caller, so a timeout around a call does not end the execution.
     pub async fn run<Fut>(&self, key: K, start: impl FnOnce() -> Fut) -> V
     where
         Fut: Future<Output = V> + Send + 'static,

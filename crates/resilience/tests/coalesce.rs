@@ -125,3 +125,23 @@ fn callers_on_several_threads_miss_no_wake_up() {
     });
     assert_eq!(coalescer.in_flight(), 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_timeout_inside_the_execution_ends_a_hang_although_calls_overlap() {
+    let coalescer = Arc::new(Coalescer::new());
+    let mut calls = Vec::new();
+    for call in 0..4 {
+        let coalescer = coalescer.clone();
+        let fetch = async move {
+            if call == 0 {
+                pending::<()>().await;
+            }
+        };
+        let execution = async move { tokio::time::timeout(SECOND, fetch).await.is_ok() };
+        calls.push(tokio::spawn(async move { coalescer.run("key", || execution).await }));
+        tokio::time::sleep(SECOND * 3 / 5).await;
+    }
+    for (call, succeeds) in calls.into_iter().zip([false, false, true, true]) {
+        assert_eq!(call.await.unwrap(), succeeds);
+    }
+}

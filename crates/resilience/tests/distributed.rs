@@ -25,7 +25,7 @@ use tokio::time::{Instant, interval};
 
 const KEY: &str = "alice";
 const NODES: [u64; 5] = [1, 2, 3, 4, 5];
-const ROUND_TRIP: Duration = Duration::from_millis(2);
+const ONE_WAY_DELAY: Duration = Duration::from_millis(2);
 
 /// Five nodes with one limiter each.
 struct Fleet {
@@ -53,7 +53,7 @@ impl Fleet {
         let mut fleet = Self { network, links: Vec::new(), limiters: Vec::new(), messages: Arc::default() };
         for node in NODES {
             let link = Arc::new(Faulty::new(Arc::new(fleet.network.join(node.into())), node));
-            link.set(delay(ROUND_TRIP));
+            link.set(delay(ONE_WAY_DELAY));
             let transport = Counting { inner: link.clone(), messages: Arc::clone(&fleet.messages) };
             let limiters = Limiters::start(Arc::new(transport), NODES).unwrap();
             fleet.limiters.push(limiters.limiter("api", config.clone()).unwrap());

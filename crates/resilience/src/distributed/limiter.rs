@@ -25,7 +25,8 @@ use crate::{Clock, LimiterKey, Quota, Rejected, TokioClock};
 /// | The owner is silent or cut off | `2 * (burst + rate * t) + held`, with a burst of at least the number of members |
 /// | The nodes have two lists of members | `2 * (burst + rate * t) + held` |
 ///
-/// A new or restarted owner begins with a full burst. The [manual](crate::manual::distributed) has the details.
+/// A new or restarted owner begins with a full burst. The bounds need all nodes to have fewer than [`Config::keys`] active
+/// keys. The [manual](crate::manual::distributed) has the details.
 #[doc(alias("global rate limit", "shared rate limit", "cluster-wide rate limit", "Redis"))]
 #[derive(Clone)]
 pub struct DistributedLimiter {
@@ -105,10 +106,16 @@ impl DistributedLimiter {
     }
 
     pub(crate) async fn finish(&self, waiter: Waiter) -> Decision {
-        match tokio::time::timeout(self.limiter.config.deadline, waiter.decision).await {
-            Ok(Ok(decision)) => decision,
-            Ok(Err(_)) | Err(_) => self.limiter.lock().check_share(self.limiter.now(), waiter.key),
+        let answer = tokio::time::timeout(self.limiter.config.deadline, waiter.decision).await;
+        if let Ok(Ok(decision)) = answer {
+            return decision;
         }
+        let mut state = self.limiter.lock();
+        let now = self.limiter.now();
+        if answer.is_err() {
+            state.note_missed_deadline(now, waiter.key);
+        }
+        state.check_share(now, waiter.key)
     }
 }
 

@@ -8,6 +8,7 @@ use quorate_core::{NodeId, Time};
 use tokio::sync::oneshot;
 
 use super::bucket::{Bucket, Scale};
+use super::config::LEASE_TIME;
 use super::lease::{Decision, Lease, Terms};
 use super::members::Members;
 use super::table::Table;
@@ -35,6 +36,22 @@ struct Owner {
     is_called: bool,
     /// Set while the owner's keys use this node's share: when it may be asked again.
     retry_at: Option<Time>,
+    /// When a check last reached its deadline although no request had failed.
+    missed_deadline_at: Option<Time>,
+}
+
+impl Owner {
+    /// Forgets a failure after which no check has needed the owner for a lease time. The owner has probably recovered, and
+    /// the share would reject a burst that is within the quota.
+    fn forget_old_failure(&mut self, now: Time) {
+        if !self.is_called && self.retry_at.is_some_and(|retry_at| now.since(retry_at) > LEASE_TIME) {
+            self.retry_at = None;
+        }
+    }
+
+    fn is_slow(&self, now: Time) -> bool {
+        self.missed_deadline_at.is_some_and(|at| now.since(at) < RETRY_INTERVAL)
+    }
 }
 
 pub(crate) enum Check {
@@ -75,7 +92,7 @@ impl State {
         self.members.owner(key)
     }
 
-    /// Leases stay valid, and queued keys still go to their previous owner.
+    /// Leases stay valid, and a queued key goes to its previous owner once more.
     pub(super) fn set_members(&mut self, members: Arc<Members>) {
         self.terms = terms(&self.config, &members);
         self.owners.retain(|node, owner| owner.is_called || members.nodes().contains(node));
@@ -98,6 +115,7 @@ impl State {
         }
 
         let owner = self.owners.entry(node).or_default();
+        owner.forget_old_failure(now);
         let needs_permits = decision.is_none() || lease.next_batch(terms, now) > 0;
         let check = match decision {
             Some(decision) => Check::Decided(decision),
@@ -118,6 +136,14 @@ impl State {
             }
         }
         Checked { check, call }
+    }
+
+    /// Notes that a check of `key` has reached its deadline. Its request can still succeed, if it waited behind another.
+    pub(super) fn note_missed_deadline(&mut self, now: Time, key: u64) {
+        let Some(owner) = self.owners.get_mut(&self.members.owner(key)) else { return };
+        if owner.retry_at.is_none() {
+            owner.missed_deadline_at = Some(now);
+        }
     }
 
     /// Decides a check whose owner has not answered in time.
@@ -174,7 +200,11 @@ impl State {
         let cause = match response {
             Ok(Response::Granted { members_digest, grants }) if grants.len() == request.asks.len() => {
                 self.add_grants(now, node, &request.asks, &grants);
-                return (members_digest != self.members.digest()).then_some(Cause::OtherMembers);
+                if members_digest != self.members.digest() {
+                    return Some(Cause::OtherMembers);
+                }
+                let is_slow = self.owners.get(&node).is_some_and(|owner| owner.is_slow(now));
+                return is_slow.then_some(Cause::Slow);
             }
             Ok(Response::Granted { .. }) => Cause::Unavailable("its response is for other keys".to_owned()),
             Ok(Response::UnknownLimiter) => Cause::UnknownLimiter,
@@ -207,7 +237,11 @@ impl State {
             let lease = self.leases.entry(ask.key);
             lease.add(self.terms, now, *ask, *grant);
             lease.serve_waiters(self.terms, now);
-            // Checks that arrived after the request was sent may still wait.
+            // Checks that arrived after the request was sent may still wait. If the key has moved, they use this node's
+            // share. Otherwise a steady load would keep the key at its previous owner, which would grant a second quota.
+            if self.members.owner(ask.key) != node {
+                lease.release_waiters();
+            }
             lease.is_requested = lease.count_waiters() > 0;
             if lease.is_requested {
                 owner.queue.push_back(ask.key);
@@ -229,5 +263,5 @@ fn grant(buckets: &mut Table<Bucket>, scale: Scale, now: Time, ask: Ask) -> Gran
     buckets.entry(key).grant(scale, now, ask)
 }
 
-/// How long after a failed request an owner is asked again.
+/// How long after a failed request an owner is asked again, and how long after a missed deadline it counts as slow.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);

@@ -40,12 +40,15 @@ pub enum Cause {
     OtherQuota(Quota),
     /// The owner has another list of members, so some keys may have two owners. It still grants permits.
     OtherMembers,
+    /// The owner grants permits, but in the last 500 ms a check has reached its [`deadline`](super::Config::deadline) and
+    /// used this node's share. Raise the deadline above two round trips.
+    Slow,
 }
 
 impl Cause {
-    /// Whether this node uses its own share of the quota for the owner's keys.
+    /// Whether this node uses its own share of the quota for all checks of the owner's keys.
     pub fn is_fallback(&self) -> bool {
-        !matches!(self, Self::OtherMembers)
+        !matches!(self, Self::OtherMembers | Self::Slow)
     }
 }
 
@@ -56,6 +59,9 @@ impl fmt::Display for Cause {
             Self::UnknownLimiter => f.write_str("the owner has no limiter of this name"),
             Self::OtherQuota(quota) => write!(f, "the owner has another `quota`: {quota}"),
             Self::OtherMembers => f.write_str("the owner has another list of members"),
+            Self::Slow => f.write_str(
+                "the owner answers too late for some checks, which use this node's share; raise `deadline` above two round trips",
+            ),
         }
     }
 }

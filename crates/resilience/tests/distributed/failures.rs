@@ -3,12 +3,13 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use quorate_resilience::distributed::{Cause, Event, Handle};
+use quorate_resilience::distributed::{Cause, Config, Event, Handle};
 use quorate_resilience::rate_limit::Quota;
 use quorate_transport::faulty::{Cut, Faults};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Fleet, KEY, NODES, ROUND_TRIP, delay};
+use super::{Fleet, KEY, NODES, ONE_WAY_DELAY, delay};
 use crate::fixture::SECOND;
 
 const DEADLINE: Duration = Duration::from_millis(100);
@@ -42,7 +43,7 @@ async fn a_node_uses_its_share_while_the_owner_is_silent() {
     // Once the silence is known, no check waits.
     assert_eq!(fleet.offer(1_000, weights, SECOND).await.longest_check, Duration::ZERO);
 
-    fleet.links[node].set(delay(ROUND_TRIP));
+    fleet.links[node].set(delay(ONE_WAY_DELAY));
     fleet.offer(1_000, weights, SECOND).await;
     assert_eq!(limiters.status().problems, []);
     assert!(fleet.offer(1_000, weights, 2 * SECOND).await.admitted.len() >= 950);
@@ -129,4 +130,74 @@ async fn a_stopped_node_uses_its_share_and_sends_nothing() {
     }
     assert_eq!(admitted, 10);
     assert_eq!(fleet.messages.load(Ordering::Relaxed), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_busy_key_leaves_its_previous_owner() {
+    // Without batches, some checks are waiting whenever a response arrives.
+    let mut config = Config::new(Quota::per_second(1_000, 100).unwrap());
+    config.batch_max = Some(0);
+    let fleet = Fleet::new(config);
+    let joining = fleet.owner();
+    let before = Vec::from_iter(NODES.into_iter().filter(|node| *node != NODES[joining]));
+    for (limiter, link) in fleet.limiters.iter().zip(&fleet.links) {
+        limiter.limiters().set_members(before.clone()).unwrap();
+        link.set(delay(10 * ONE_WAY_DELAY));
+    }
+    let previous_owner = fleet.limiters[fleet.other()].owner(KEY).get() as usize - 1;
+    let busy = (0..5).find(|node| ![joining, previous_owner].contains(node)).unwrap();
+    let only = |node: usize| std::array::from_fn(|index| u64::from(index == node));
+
+    let join = async {
+        sleep(SECOND / 2).await;
+        for limiter in &fleet.limiters {
+            limiter.limiters().set_members(NODES).unwrap();
+        }
+        sleep(SECOND / 2).await;
+        fleet.offer(800, only(joining), 3 * SECOND).await
+    };
+    let (mut tally, at_new_owner) = tokio::join!(fleet.offer(800, only(busy), 4 * SECOND), join);
+    tally.admitted.retain(|at| *at >= at_new_owner.admitted[0]);
+    let admitted = tally.admitted.len() + at_new_owner.admitted.len();
+    assert!((2_850..=3_150).contains(&admitted), "{admitted}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_owner_that_answers_too_late_for_some_checks_is_reported() {
+    let mut config = Config::new(Quota::per_second(500, 50).unwrap());
+    config.batch_max = Some(0);
+    let fleet = Fleet::new(config);
+    let node = fleet.other();
+    let limiters = fleet.limiters[node].limiters();
+    let mut weights = [0; 5];
+    weights[node] = 1;
+
+    // Each request meets the deadline, but a check that waits for two does not.
+    fleet.links[node].set(delay(DEADLINE * 2 / 5));
+    fleet.offer(100, weights, SECOND).await;
+    let causes = Vec::from_iter(limiters.status().problems.into_iter().map(|problem| problem.cause));
+    assert_eq!(causes, [Cause::Slow]);
+
+    fleet.links[node].set(delay(ONE_WAY_DELAY));
+    fleet.offer(100, weights, SECOND).await;
+    assert_eq!(limiters.status().problems, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_old_failure_does_not_limit_a_burst_to_the_share() {
+    let fleet = fleet();
+    let limiter = &fleet.limiters[fleet.other()];
+    fleet.network.isolate(NODES[fleet.owner()].into());
+    limiter.check(KEY).await.unwrap();
+    sleep(SECOND).await;
+    assert_eq!(limiter.limiters().status().problems.len(), 1);
+    fleet.network.mend_all();
+    sleep(60 * SECOND).await;
+
+    let mut checks = JoinSet::new();
+    for _ in 0..30 {
+        let limiter = limiter.clone();
+        checks.spawn(async move { limiter.check(KEY).await });
+    }
+    assert!(checks.join_all().await.iter().all(Result::is_ok));
 }
