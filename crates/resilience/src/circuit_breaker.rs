@@ -2,6 +2,16 @@
 //!
 //! [`Breaker`] opens when the rate of failed or slow calls in its [`Window`] reaches a [`BreakerConfig`] threshold.
 //!
+//! # States
+//!
+//! | State | Calls | Next state |
+//! |---|---|---|
+//! | Closed | are admitted and counted | open, when the window has `minimum_calls` and reaches `failure_rate` or `slow_rate` |
+//! | Open | are rejected | half-open, at the first call after the open period |
+//! | Half-open | are admitted as probes, up to `probes` of them | open if the probes reach either rate, and otherwise closed |
+//!
+//! The open period starts at `open_for`. It doubles after each failed round of probes, up to `open_max`.
+//!
 //! # Example
 //!
 //! ```
@@ -24,12 +34,20 @@
 //! assert!(rejected.retry_after.is_some_and(|after| after > Duration::from_secs(4)));
 //! ```
 
+// Where each rule is:
+//
+// | Rule | Module |
+// |---|---|
+// | Which calls each state admits; when a closed breaker opens | `admission` |
+// | The half-open state: probe slots, and when it closes or reopens | `half_open` |
+// | How a transition happens exactly once; how long the breaker stays open | `transition` |
+// | Which results count as recent | `window`, `count_window`, `time_window` |
+mod admission;
 mod async_call;
 mod config;
 mod count_window;
-mod passing;
+mod half_open;
 mod permit;
-mod probing;
 mod state;
 mod time_window;
 mod transition;
@@ -42,13 +60,12 @@ use std::sync::Arc;
 use quorate_core::Time;
 
 pub use self::config::BreakerConfig;
+use self::half_open::Decision;
 pub use self::permit::BreakerPermit;
-use self::probing::probe_counts;
 pub use self::state::BreakerState;
-use self::state::{Ending, Kind, Word};
-use self::transition::public;
+use self::state::{CallResult, Kind, StateWord};
 use self::tunables::Tunables;
-use self::window::Tally;
+use self::window::SlidingWindow;
 pub use self::window::{Counts, Window};
 use crate::sync::{AtomicU32, AtomicU64, Ordering};
 use crate::{Clock, ConfigError, Rejected};
@@ -86,14 +103,15 @@ use crate::{Clock, ConfigError, Rejected};
 /// and while it holds fewer than `minimum_calls`.
 #[doc(alias("circuit breaker", "circuit_breaker", "CircuitBreaker"))]
 pub struct Breaker {
+    /// The [`StateWord`].
     word: AtomicU64,
     /// End of the open or half-open period, written before the transition is published.
-    until: AtomicU64,
+    period_end: AtomicU64,
     /// Length of that period in nanoseconds.
-    lasts: AtomicU64,
+    period_nanos: AtomicU64,
     /// Open periods since the breaker last closed.
-    attempts: AtomicU32,
-    tally: Tally,
+    open_periods: AtomicU32,
+    window: SlidingWindow,
     tunables: Tunables,
     listener: Option<Listener>,
 }
@@ -128,11 +146,11 @@ impl Breaker {
     pub fn new(config: BreakerConfig) -> Result<Self, ConfigError> {
         config.check()?;
         Ok(Self {
-            word: AtomicU64::new(Word::new(Kind::Closed, 0).0),
-            until: AtomicU64::new(0),
-            lasts: AtomicU64::new(0),
-            attempts: AtomicU32::new(0),
-            tally: Tally::new(config.window),
+            word: AtomicU64::new(StateWord::new(Kind::Closed, 0).0),
+            period_end: AtomicU64::new(0),
+            period_nanos: AtomicU64::new(0),
+            open_periods: AtomicU32::new(0),
+            window: SlidingWindow::new(config.window),
             tunables: Tunables::new(&config),
             listener: None,
         })
@@ -164,24 +182,24 @@ impl Breaker {
         call: impl FnOnce() -> Result<T, E>,
     ) -> Result<Result<T, E>, Rejected> {
         let word = self.load();
-        let is_timeless =
-            word.kind() == Kind::Closed && !self.measures_slowness() && !self.has_window_of_time();
-        let mut permit = if is_timeless {
+        // Reading the clock costs more than the breaker, so it is skipped while no rule depends on the time.
+        let skips_clock = word.kind() == Kind::Closed && !self.counts_slow_calls() && !self.has_time_window();
+        let mut permit = if skips_clock {
             BreakerPermit::new(self, word.epoch(), Time::ZERO)
         } else {
             self.acquire(clock.now())?
         };
         let result = call();
-        if is_timeless
+        if skips_clock
             && result.is_ok()
-            && self.is_settled(word)
-            && self.tally.count_good(word.epoch(), Time::ZERO)
+            && self.is_unchanged(word)
+            && self.window.try_count_success(word.epoch(), Time::ZERO)
         {
-            permit.told = true;
+            permit.is_recorded = true;
             return Ok(result);
         }
         let now = clock.now();
-        if is_timeless {
+        if skips_clock {
             permit.began = now;
         }
         if result.is_ok() {
@@ -236,12 +254,12 @@ impl Breaker {
     pub fn state(&self, now: Time) -> BreakerState {
         let word = self.load();
         match word.kind() {
-            Kind::HalfOpen if self.is_over(now) => match self.conclusion(word, now) {
-                Some(true) => BreakerState::Closed,
-                Some(false) => BreakerState::Open,
+            Kind::HalfOpen if self.is_period_over(now) => match self.decision_at_timeout(word, now) {
+                Some(Decision::Close) => BreakerState::Closed,
+                Some(Decision::Reopen) => BreakerState::Open,
                 None => BreakerState::HalfOpen,
             },
-            kind => public(kind),
+            kind => kind.to_public(),
         }
     }
 
@@ -257,20 +275,26 @@ impl Breaker {
         let word = self.load();
         match word.kind() {
             Kind::Closed | Kind::ForcedClosed | Kind::MetricsOnly => true,
-            Kind::Open => self.is_over(now),
-            Kind::HalfOpen if self.is_over(now) => {
-                self.conclusion(word, now) != Some(false) || now >= self.break_end(word, self.decided_at(now))
+            Kind::Open => self.is_period_over(now),
+            Kind::HalfOpen if self.is_period_over(now) => {
+                let reopens = self.decision_at_timeout(word, now) == Some(Decision::Reopen);
+                // The new open period began when the half-open period ended, so it may be over too.
+                !reopens || now >= self.open_period_end(word, self.decided_at(now))
             }
-            Kind::HalfOpen if self.has_room(word) => true,
-            Kind::HalfOpen => word.in_flight() == 0 && self.verdict(word) == Some(true),
-            Kind::ForcedOpen | Kind::Moving => false,
+            Kind::HalfOpen if self.has_free_probe_slot(word) => true,
+            Kind::HalfOpen => word.in_flight() == 0 && self.decision(word) == Some(Decision::Close),
+            Kind::ForcedOpen | Kind::InTransition => false,
         }
     }
 
     /// Returns the window's counts, or the probe counts while half-open.
     pub fn counts(&self, now: Time) -> Counts {
         let word = self.load();
-        if word.kind() == Kind::HalfOpen { probe_counts(word) } else { self.tally.counts(word.epoch(), now) }
+        if word.kind() == Kind::HalfOpen {
+            word.probe_counts()
+        } else {
+            self.window.counts(word.epoch(), now)
+        }
     }
 
     /// Returns the configuration.
@@ -311,41 +335,41 @@ impl Breaker {
     }
 
     /// Like [`acquire`](Self::acquire), but returns the epoch instead of a permit.
-    pub(crate) fn enter_epoch(&self, now: Time) -> Result<u32, Rejected> {
-        self.admit(now).map(Word::epoch)
+    pub(crate) fn admit_without_permit(&self, now: Time) -> Result<u32, Rejected> {
+        self.admit(now).map(StateWord::epoch)
     }
 
     /// Records the result of a call admitted in `epoch`.
     #[inline]
-    pub(crate) fn leave_epoch(&self, epoch: u32, began: Time, now: Time, failed: bool) {
+    pub(crate) fn record_result(&self, epoch: u32, began: Time, now: Time, failed: bool) {
         let slow = self.tunables.is_slow(now.as_nanos().saturating_sub(began.as_nanos()));
         // Fast path: a success that cannot cause a transition.
-        let is_good = !failed && !slow && self.is_settled(Word::new(Kind::Closed, epoch));
-        if !is_good || !self.tally.count_good(epoch, now) {
-            self.end(epoch, began, now, Ending { failed, slow });
+        let is_success = !failed && !slow && self.is_unchanged(StateWord::new(Kind::Closed, epoch));
+        if !is_success || !self.window.try_count_success(epoch, now) {
+            self.record_and_evaluate(epoch, began, now, CallResult { failed, slow });
         }
     }
 
     /// Whether the state is still `word` and the configuration is unchanged.
     #[inline]
-    fn is_settled(&self, word: Word) -> bool {
+    fn is_unchanged(&self, word: StateWord) -> bool {
         self.load() == word && !self.tunables.has_changed()
     }
 
-    pub(crate) fn measures_slowness(&self) -> bool {
-        self.tunables.measures_slowness()
+    pub(crate) fn counts_slow_calls(&self) -> bool {
+        self.tunables.counts_slow_calls()
     }
 
-    pub(crate) fn has_window_of_time(&self) -> bool {
-        matches!(self.tally, Tally::Time(_))
+    pub(crate) fn has_time_window(&self) -> bool {
+        matches!(self.window, SlidingWindow::Time(_))
     }
 
     #[inline]
-    fn load(&self) -> Word {
-        Word(self.word.load(Ordering::Acquire))
+    fn load(&self) -> StateWord {
+        StateWord(self.word.load(Ordering::Acquire))
     }
 
-    fn swap(&self, from: Word, to: Word) -> bool {
+    fn compare_and_swap(&self, from: StateWord, to: StateWord) -> bool {
         self.word.compare_exchange(from.0, to.0, Ordering::AcqRel, Ordering::Relaxed).is_ok()
     }
 }

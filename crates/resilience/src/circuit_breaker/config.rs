@@ -1,3 +1,5 @@
+//! A breaker's settings, and the length of its open periods.
+
 use std::time::Duration;
 
 use super::state::PROBES_MAX;
@@ -77,21 +79,21 @@ impl BreakerConfig {
     /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn check(&self) -> Result<(), ConfigError> {
         const DAY: Duration = Duration::from_secs(24 * 3600);
-        let lasts = |duration: Duration| (Duration::from_millis(1)..=DAY).contains(&duration);
+        let is_in_range = |duration: Duration| (Duration::from_millis(1)..=DAY).contains(&duration);
         self.window.check()?;
         ConfigError::first([
             ("failure_rate", self.failure_rate.into(), "above zero", self.failure_rate > Rate::ZERO),
             ("slow_rate", self.slow_rate.into(), "above zero", self.slow_rate > Rate::ZERO),
             ("minimum_calls", self.minimum_calls.into(), "at least 1", self.minimum_calls > 0),
             ("probes", self.probes.into(), "1 to 255", (1..=PROBES_MAX).contains(&self.probes)),
-            ("open_for", self.open_for.into(), "1 ms to a day", lasts(self.open_for)),
+            ("open_for", self.open_for.into(), "1 ms to a day", is_in_range(self.open_for)),
             (
                 "open_max",
                 self.open_max.into(),
                 "open_for to a day",
                 (self.open_for..=DAY).contains(&self.open_max),
             ),
-            ("half_open_max", self.half_open_max.into(), "1 ms to a day", lasts(self.half_open_max)),
+            ("half_open_max", self.half_open_max.into(), "1 ms to a day", is_in_range(self.half_open_max)),
         ])
     }
 
@@ -103,15 +105,15 @@ impl BreakerConfig {
         }
     }
 
-    /// Length of open period number `attempt`, from zero. `draw` is 64 random bits.
-    pub(super) fn break_of(&self, attempt: u32, draw: u64) -> Duration {
-        let whole = u128::from(nanos(self.open_for)) << attempt.min(64);
-        let whole = whole.min(u128::from(nanos(self.open_max)));
-        let spread = whole * u128::from(self.jitter.get()) / 1_000_000;
+    /// The length of an open period. `number` counts them from zero since the breaker closed, and `random` is 64 random bits.
+    pub(super) fn open_period(&self, number: u32, random: u64) -> Duration {
+        let period = u128::from(nanos(self.open_for)) << number.min(64);
+        let period = period.min(u128::from(nanos(self.open_max)));
+        let spread = period * u128::from(self.jitter.get()) / 1_000_000;
         // Cap the bounds, not the result: otherwise half of all clients would hit the cap and probe together.
-        let shortest = whole - spread;
-        let longest = (whole + spread).min(u128::from(nanos(self.open_max)));
-        let jittered = shortest + (((longest - shortest) * u128::from(draw)) >> 64);
+        let shortest = period - spread;
+        let longest = (period + spread).min(u128::from(nanos(self.open_max)));
+        let jittered = shortest + (((longest - shortest) * u128::from(random)) >> 64);
         Duration::from_nanos(u64::try_from(jittered).unwrap_or(u64::MAX))
     }
 }

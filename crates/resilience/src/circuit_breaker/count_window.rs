@@ -1,6 +1,6 @@
 //! The count-based sliding window.
 
-use super::state::Ending;
+use super::state::CallResult;
 use super::window::Counts;
 use crate::sync::{AtomicU32, AtomicU64, Ordering};
 
@@ -37,34 +37,36 @@ impl CountWindow {
     }
 
     /// Clears stale tags before they wrap (16 bits in the sums, 29 in the slots). Called before `epoch` is published.
-    pub(crate) fn forget(&self, epoch: u32) {
+    pub(crate) fn clear_stale_tags(&self, epoch: u32) {
         if epoch & 0xff == 0 {
             self.sums.store(0, Ordering::Relaxed);
         }
         if epoch & 0xff_ffff == 0 {
-            self.slots.iter().for_each(|slot| slot.store(0, Ordering::Relaxed));
+            for slot in &self.slots {
+                slot.store(0, Ordering::Relaxed);
+            }
             self.position.store(0, Ordering::Relaxed);
         }
     }
 
     /// Whether the window is full of successes.
     #[inline]
-    fn is_full_and_good(&self, epoch: u32) -> bool {
+    fn is_full_of_successes(&self, epoch: u32) -> bool {
         self.sums.load(Ordering::Relaxed) == tag(epoch) << 48 | (self.slots.len() as u64) << 32
     }
 
     /// Fast path: counts a success that replaces another success.
     #[inline]
-    pub(crate) fn count_good(&self, epoch: u32) -> bool {
-        if self.is_full_and_good(epoch) {
+    pub(crate) fn try_count_success(&self, epoch: u32) -> bool {
+        if self.is_full_of_successes(epoch) {
             return true;
         }
         let seen = self.position.load(Ordering::Relaxed);
         let at = seen & 0xffff_ffff;
-        let is_good = |slot: &AtomicU32| slot.load(Ordering::Relaxed) == epoch << 3 | FILLED;
+        let is_success = |slot: &AtomicU32| slot.load(Ordering::Relaxed) == epoch << 3 | FILLED;
         // If the position wrapped fully in between (ABA), the slot keeps its value for one more lap.
         seen >> 32 == u64::from(epoch)
-            && self.slots.get(at as usize).is_some_and(is_good)
+            && self.slots.get(at as usize).is_some_and(is_success)
             && self
                 .position
                 .compare_exchange(seen, self.after(epoch, at), Ordering::Relaxed, Ordering::Relaxed)
@@ -78,12 +80,17 @@ impl CountWindow {
     }
 
     /// Records a result unless its epoch has ended. Returns the counts if they need evaluating.
-    pub(crate) fn record(&self, epoch: u32, ending: Ending, is_current: impl Fn() -> bool) -> Option<Counts> {
-        if !ending.failed && !ending.slow && self.is_full_and_good(epoch) {
+    pub(crate) fn record(
+        &self,
+        epoch: u32,
+        result: CallResult,
+        is_current: impl Fn() -> bool,
+    ) -> Option<Counts> {
+        if !result.failed && !result.slow && self.is_full_of_successes(epoch) {
             return None;
         }
         let slot = self.take_position(epoch, &is_current)?;
-        let new = FILLED | (u32::from(ending.failed) * FAILED) | (u32::from(ending.slow) * SLOW);
+        let new = FILLED | (u32::from(result.failed) * FAILED) | (u32::from(result.slow) * SLOW);
         let old = self.swap(slot, epoch, new, &is_current)?;
         // Replacing an equal result leaves the sums unchanged.
         if old == new { None } else { self.add(epoch, old, new, &is_current) }
@@ -100,7 +107,7 @@ impl CountWindow {
             let taken = self.after(epoch, at);
             match self.position.compare_exchange_weak(seen, taken, Ordering::Relaxed, Ordering::Relaxed) {
                 Ok(_) => return Some(&self.slots[at as usize]),
-                Err(now) => seen = now,
+                Err(current) => seen = current,
             }
         }
     }
@@ -119,7 +126,7 @@ impl CountWindow {
             }
             match slot.compare_exchange_weak(seen, tagged | new, Ordering::Relaxed, Ordering::Relaxed) {
                 Ok(_) => return Some(if same_epoch { seen & 7 } else { 0 }),
-                Err(now) => seen = now,
+                Err(current) => seen = current,
             }
         }
     }
@@ -140,7 +147,7 @@ impl CountWindow {
             let next = tag(epoch) << 48 | field(32, FILLED) | field(16, FAILED) | field(0, SLOW);
             match self.sums.compare_exchange_weak(seen, next, Ordering::Relaxed, Ordering::Relaxed) {
                 Ok(_) => return Some(Counts::of_sums(next)),
-                Err(now) => seen = now,
+                Err(current) => seen = current,
             }
         }
     }

@@ -1,3 +1,5 @@
+//! The permit through which a caller reports one call's result.
+
 use std::fmt;
 use std::ops::Deref;
 
@@ -9,15 +11,16 @@ use super::Breaker;
 #[must_use = "dropping the permit records no result"]
 pub struct BreakerPermit<B: Deref<Target = Breaker>> {
     breaker: B,
+    /// The epoch of the state that admitted the call. The result counts only while that state lasts.
     epoch: u32,
     pub(super) began: Time,
-    pub(super) told: bool,
+    pub(super) is_recorded: bool,
 }
 
 impl<B: Deref<Target = Breaker>> BreakerPermit<B> {
     #[inline]
     pub(super) fn new(breaker: B, epoch: u32, began: Time) -> Self {
-        Self { breaker, epoch, began, told: false }
+        Self { breaker, epoch, began, is_recorded: false }
     }
 
     /// Records a success.
@@ -42,16 +45,16 @@ impl<B: Deref<Target = Breaker>> BreakerPermit<B> {
 
     #[inline]
     fn end(mut self, now: Time, failed: bool) {
-        self.told = true;
-        self.breaker.leave_epoch(self.epoch, self.began, now, failed);
+        self.is_recorded = true;
+        self.breaker.record_result(self.epoch, self.began, now, failed);
     }
 }
 
 impl<B: Deref<Target = Breaker>> Drop for BreakerPermit<B> {
     #[inline]
     fn drop(&mut self) {
-        if !self.told {
-            self.breaker.abandon(self.epoch);
+        if !self.is_recorded {
+            self.breaker.release_probe(self.epoch);
         }
     }
 }

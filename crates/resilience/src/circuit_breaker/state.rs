@@ -1,5 +1,7 @@
 //! The state of a breaker in one word, so that every change of it is one compare-and-swap.
 
+use super::Counts;
+
 /// The state of a circuit breaker.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 #[non_exhaustive]
@@ -20,12 +22,12 @@ pub enum BreakerState {
 
 /// How a call ended, as far as the breaker cares.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Ending {
+pub(crate) struct CallResult {
     pub(crate) failed: bool,
     pub(crate) slow: bool,
 }
 
-impl Ending {
+impl CallResult {
     /// The result assigned to a hung probe.
     pub(crate) const HUNG: Self = Self { failed: true, slow: true };
 }
@@ -33,18 +35,20 @@ impl Ending {
 /// `kind:3 epoch:29 in_flight:8 done:8 failed:8 slow:8`, from the top. The counts are those of the probes, and zero
 /// unless half-open. The epoch grows with every transition; a permit carries the one it was given in.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Word(pub(crate) u64);
+pub(crate) struct StateWord(pub(crate) u64);
 
 /// The largest count that fits in 8 bits.
 pub(crate) const PROBES_MAX: u32 = 255;
 
 const EPOCH_BITS: u32 = 29;
 const EPOCH_MASK: u32 = (1 << EPOCH_BITS) - 1;
+// The position of each probe count in the word.
 const IN_FLIGHT: u32 = 24;
 const DONE: u32 = 16;
 const FAILED: u32 = 8;
 const SLOW: u32 = 0;
 
+/// [`BreakerState`], and the short state between two of those.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Kind {
     Closed,
@@ -54,10 +58,24 @@ pub(crate) enum Kind {
     ForcedClosed,
     MetricsOnly,
     /// A transition is in progress. Calls are rejected instead of waiting for it.
-    Moving,
+    InTransition,
 }
 
-impl Word {
+impl Kind {
+    /// A transition rejects calls, so it shows as open.
+    pub(crate) fn to_public(self) -> BreakerState {
+        match self {
+            Self::Closed => BreakerState::Closed,
+            Self::Open | Self::InTransition => BreakerState::Open,
+            Self::HalfOpen => BreakerState::HalfOpen,
+            Self::ForcedOpen => BreakerState::ForcedOpen,
+            Self::ForcedClosed => BreakerState::ForcedClosed,
+            Self::MetricsOnly => BreakerState::MetricsOnly,
+        }
+    }
+}
+
+impl StateWord {
     pub(crate) const fn new(kind: Kind, epoch: u32) -> Self {
         Self((kind as u64) << 61 | ((epoch & EPOCH_MASK) as u64) << 32)
     }
@@ -70,7 +88,7 @@ impl Word {
             3 => Kind::ForcedOpen,
             4 => Kind::ForcedClosed,
             5 => Kind::MetricsOnly,
-            _ => Kind::Moving,
+            _ => Kind::InTransition,
         }
     }
 
@@ -95,16 +113,14 @@ impl Word {
         self.field(DONE)
     }
 
-    pub(crate) const fn failed(self) -> u32 {
-        self.field(FAILED)
-    }
-
-    pub(crate) const fn slow(self) -> u32 {
-        self.field(SLOW)
+    /// The results of the completed probes.
+    pub(crate) fn probe_counts(self) -> Counts {
+        Counts { total: self.done().into(), failed: self.field(FAILED).into(), slow: self.field(SLOW).into() }
     }
 
     /// Adds an in-flight probe. The caller has checked for a free slot.
     pub(crate) const fn with_probe(self) -> Self {
+        debug_assert!(self.in_flight() < PROBES_MAX, "the count must not carry into the epoch");
         Self(self.0 + (1 << IN_FLIGHT))
     }
 
@@ -114,8 +130,8 @@ impl Word {
     }
 
     /// Completes an in-flight probe.
-    pub(crate) const fn with_ending(self, ending: Ending) -> Self {
-        let counted = (1 << DONE) + ((ending.failed as u64) << FAILED) + ((ending.slow as u64) << SLOW);
+    pub(crate) const fn with_probe_result(self, result: CallResult) -> Self {
+        let counted = (1 << DONE) + ((result.failed as u64) << FAILED) + ((result.slow as u64) << SLOW);
         Self(self.without_probe().0 + counted)
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_core::Time;
 
-use super::state::Ending;
+use super::state::CallResult;
 use super::window::Counts;
 use crate::clock;
 use crate::clock::step::{APART_NANOS, GoneBack};
@@ -19,11 +19,11 @@ use crate::sync::{AtomicU64, Ordering};
 /// Shorter slices get more bits for the slice number and fewer for the count. A count holds one result per 4 ns, and at
 /// least 16 million. A slice number repeats after twenty years (198 days for 1 ms slices, 20 days for the shortest).
 /// When a count fills, all counts of its slice are halved, preserving the ratios. The epoch has six bits;
-/// [`forget`](Self::forget) clears the ring before they repeat.
+/// [`clear_stale_tags`](Self::clear_stale_tags) clears the ring before they repeat.
 ///
 /// The tolerance for clock steps is one window or 1 s, whichever is longer.
 pub(crate) struct TimeWindow {
-    /// Nanoseconds.
+    /// The length of a slice, in nanoseconds.
     slice: u64,
     slices: u64,
     count_bits: u32,
@@ -33,13 +33,14 @@ pub(crate) struct TimeWindow {
     latest: AtomicU64,
     gone_back: GoneBack,
     /// When the rates were last evaluated with enough calls, as `epoch:32 slice:32`.
-    judged: AtomicU64,
+    evaluated: AtomicU64,
     /// Non-zero while a thread is halving counts.
     halving: AtomicU64,
     /// A power of two of slices, so that finding one takes no division.
     words: Box<[AtomicU64]>,
 }
 
+/// A call succeeded or failed, and was fast or slow.
 const KINDS: usize = 4;
 const EPOCH_BITS: u32 = 6;
 
@@ -56,7 +57,7 @@ impl TimeWindow {
             full: (1 << count_bits) - 1,
             latest: AtomicU64::new(0),
             gone_back: GoneBack::default(),
-            judged: AtomicU64::new(u64::MAX),
+            evaluated: AtomicU64::new(u64::MAX),
             halving: AtomicU64::new(0),
             words: (0..words).map(|_| AtomicU64::new(0)).collect(),
         }
@@ -86,10 +87,10 @@ impl TimeWindow {
 
     /// Fast path: counts a success in an already evaluated slice. Returns `false` if it was not counted.
     #[inline]
-    pub(crate) fn count_good(&self, epoch: u32, now: Time) -> bool {
+    pub(crate) fn try_count_success(&self, epoch: u32, now: Time) -> bool {
         let latest = self.latest.load(Ordering::Relaxed);
         let into = self.gone_back.moment(now).wrapping_sub(latest.wrapping_mul(self.slice));
-        if into >= self.slice || self.judged.load(Ordering::Relaxed) != mark(epoch, latest) {
+        if into >= self.slice || self.evaluated.load(Ordering::Relaxed) != mark(epoch, latest) {
             return false;
         }
         let word = &self.words[self.first_word(latest)];
@@ -98,7 +99,7 @@ impl TimeWindow {
         while self.count(seen, empty).is_some_and(|count| count < self.full) {
             match word.compare_exchange_weak(seen, seen + 1, Ordering::Relaxed, Ordering::Relaxed) {
                 Ok(_) => return true,
-                Err(now) => seen = now,
+                Err(current) => seen = current,
             }
         }
         false
@@ -109,22 +110,22 @@ impl TimeWindow {
         &self,
         epoch: u32,
         now: Time,
-        ending: Ending,
+        result: CallResult,
         is_current: impl Fn() -> bool,
     ) -> Option<Counts> {
         loop {
             let slice = self.slice_at(now);
             let empty = self.empty(epoch, slice);
             let first = self.first_word(slice);
-            let word = &self.words[first + kind(ending)];
+            let word = &self.words[first + kind(result)];
             let seen = word.load(Ordering::Relaxed);
             let next = if let Some(count) = self.count(seen, empty) {
                 if count == self.full {
-                    if self.halve(first, kind(ending), empty) {
+                    if self.halve(first, kind(result), empty) {
                         continue;
                     }
                     // Another thread is halving. Losing one result in millions is better than waiting.
-                    return (ending.failed || ending.slow).then(|| self.counts(epoch, now));
+                    return (result.failed || result.slow).then(|| self.counts(epoch, now));
                 }
                 seen + 1
             } else if !is_current() {
@@ -135,10 +136,10 @@ impl TimeWindow {
                 empty + 1
             };
             if word.compare_exchange_weak(seen, next, Ordering::Relaxed, Ordering::Relaxed).is_ok() {
-                let good = !ending.failed && !ending.slow;
-                let judged = self.judged.load(Ordering::Relaxed) == mark(epoch, slice);
+                let good = !result.failed && !result.slow;
+                let evaluated = self.evaluated.load(Ordering::Relaxed) == mark(epoch, slice);
                 // In an evaluated slice, a success can only lower the rates.
-                return (!good || !judged).then(|| self.counts(epoch, now));
+                return (!good || !evaluated).then(|| self.counts(epoch, now));
             }
         }
     }
@@ -162,14 +163,16 @@ impl TimeWindow {
     }
 
     /// Records that the window was evaluated with enough calls.
-    pub(crate) fn judged(&self, epoch: u32, now: Time) {
-        self.judged.store(mark(epoch, self.slice_at(now)), Ordering::Relaxed);
+    pub(crate) fn mark_evaluated(&self, epoch: u32, now: Time) {
+        self.evaluated.store(mark(epoch, self.slice_at(now)), Ordering::Relaxed);
     }
 
     /// Clears stale epoch tags before they repeat. Called before `epoch` is published.
-    pub(crate) fn forget(&self, epoch: u32) {
+    pub(crate) fn clear_stale_tags(&self, epoch: u32) {
         if epoch % (1 << (EPOCH_BITS - 1)) == 0 {
-            self.words.iter().for_each(|word| word.store(0, Ordering::Relaxed));
+            for word in &self.words {
+                word.store(0, Ordering::Relaxed);
+            }
         }
     }
 
@@ -201,8 +204,9 @@ impl TimeWindow {
     }
 }
 
-fn kind(ending: Ending) -> usize {
-    usize::from(ending.failed) << 1 | usize::from(ending.slow)
+/// The index of a result among the words of its slice.
+fn kind(result: CallResult) -> usize {
+    usize::from(result.failed) << 1 | usize::from(result.slow)
 }
 
 fn mark(epoch: u32, slice: u64) -> u64 {
@@ -218,7 +222,8 @@ mod tests {
         let window = TimeWindow::new(span, 1);
         let empty = window.empty(3, 0);
         window.words[0].store(empty + total * 9 / 10, Ordering::Relaxed);
-        window.words[kind(Ending { failed: true, slow: false })].store(empty + total / 10, Ordering::Relaxed);
+        window.words[kind(CallResult { failed: true, slow: false })]
+            .store(empty + total / 10, Ordering::Relaxed);
         window
     }
 
@@ -228,8 +233,8 @@ mod tests {
             let most = TimeWindow::new(span, 1).full;
             let window = counted(span, most);
             for call in 0..most / 9 {
-                let ending = Ending { failed: call % 10 == 0, slow: false };
-                window.record(3, Time::ZERO, ending, || true);
+                let result = CallResult { failed: call % 10 == 0, slow: false };
+                window.record(3, Time::ZERO, result, || true);
                 if call > 100 && window.counts(3, Time::ZERO).total < most * 6 / 10 {
                     break;
                 }
@@ -250,8 +255,8 @@ mod tests {
     fn a_full_count_is_halved_by_one_thread_alone() {
         let window = counted(Duration::from_secs(1), 1_000);
         window.words[0].store(window.empty(3, 0) + window.full, Ordering::Relaxed);
-        let good = Ending { failed: false, slow: false };
-        let bad = Ending { failed: true, slow: false };
+        let good = CallResult { failed: false, slow: false };
+        let bad = CallResult { failed: true, slow: false };
         let counts = || window.counts(3, Time::ZERO);
         // While another thread halves, the full count is left alone and failures are still evaluated.
         window.halving.store(1, Ordering::Relaxed);

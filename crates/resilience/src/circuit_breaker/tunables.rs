@@ -118,7 +118,7 @@ impl Tunables {
         took >= slow_after && slow_after != u64::MAX
     }
 
-    pub(super) fn measures_slowness(&self) -> bool {
+    pub(super) fn counts_slow_calls(&self) -> bool {
         self.slow_after.load(Ordering::Relaxed) != u64::MAX
     }
 

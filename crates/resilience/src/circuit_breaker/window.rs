@@ -1,9 +1,11 @@
+//! The sliding window of recent results, which is based on either a count or a time.
+
 use std::time::Duration;
 
 use quorate_core::Time;
 
 use super::count_window::{CALLS_MAX, CountWindow};
-use super::state::Ending;
+use super::state::CallResult;
 use super::time_window::TimeWindow;
 use crate::ConfigError;
 
@@ -70,12 +72,12 @@ impl Counts {
 }
 
 /// The window in use.
-pub(crate) enum Tally {
+pub(crate) enum SlidingWindow {
     Count(CountWindow),
     Time(TimeWindow),
 }
 
-impl Tally {
+impl SlidingWindow {
     pub(crate) fn new(window: Window) -> Self {
         match window {
             Window::Calls(calls) => Self::Count(CountWindow::new(calls)),
@@ -92,39 +94,40 @@ impl Tally {
 
     /// Fast path for a success. If it returns `false`, call [`record`](Self::record).
     #[inline]
-    pub(crate) fn count_good(&self, epoch: u32, now: Time) -> bool {
+    pub(crate) fn try_count_success(&self, epoch: u32, now: Time) -> bool {
         match self {
-            Self::Count(window) => window.count_good(epoch),
-            Self::Time(window) => window.count_good(epoch, now),
+            Self::Count(window) => window.try_count_success(epoch),
+            Self::Time(window) => window.try_count_success(epoch, now),
         }
     }
 
+    /// Records a result unless `is_current` says that its epoch has ended. Returns the counts if they need evaluating.
     pub(crate) fn record(
         &self,
         epoch: u32,
         now: Time,
-        ending: Ending,
+        result: CallResult,
         is_current: impl Fn() -> bool,
     ) -> Option<Counts> {
         match self {
-            Self::Count(window) => window.record(epoch, ending, is_current),
-            Self::Time(window) => window.record(epoch, now, ending, is_current),
+            Self::Count(window) => window.record(epoch, result, is_current),
+            Self::Time(window) => window.record(epoch, now, result, is_current),
         }
     }
 
     /// Clears stale epoch tags before they repeat. Called before `epoch` is published.
-    pub(crate) fn forget(&self, epoch: u32) {
+    pub(crate) fn clear_stale_tags(&self, epoch: u32) {
         match self {
-            Self::Count(window) => window.forget(epoch),
-            Self::Time(window) => window.forget(epoch),
+            Self::Count(window) => window.clear_stale_tags(epoch),
+            Self::Time(window) => window.clear_stale_tags(epoch),
         }
     }
 
     /// Records that the window was evaluated with enough calls.
-    pub(crate) fn judged(&self, epoch: u32, now: Time) {
+    pub(crate) fn mark_evaluated(&self, epoch: u32, now: Time) {
         match self {
             Self::Count(_) => {}
-            Self::Time(window) => window.judged(epoch, now),
+            Self::Time(window) => window.mark_evaluated(epoch, now),
         }
     }
 }

@@ -184,25 +184,25 @@ pub enum Ended {
 /// Failures, overload rejections and timeouts count as failed. Abandoned and unstarted calls are not counted.
 impl Gate for Breaker {
     fn enter(&self, now: Time) -> Result<Pass, Rejected> {
-        Ok(Pass { ticket: self.enter_epoch(now)?.into(), wait: Duration::ZERO })
+        Ok(Pass { ticket: self.admit_without_permit(now)?.into(), wait: Duration::ZERO })
     }
 
     fn leave(&self, ticket: u64, began: Time, now: Time, ended: Ended) {
         // The ticket was widened from this type, so the cast is lossless.
         let epoch = ticket as u32;
         match ended {
-            Ended::Success => self.leave_epoch(epoch, began, now, false),
-            Ended::Failure | Ended::Overload | Ended::TimedOut => self.leave_epoch(epoch, began, now, true),
-            Ended::Abandoned | Ended::NotStarted => self.abandon(epoch),
+            Ended::Success => self.record_result(epoch, began, now, false),
+            Ended::Failure | Ended::Overload | Ended::TimedOut => self.record_result(epoch, began, now, true),
+            Ended::Abandoned | Ended::NotStarted => self.release_probe(epoch),
         }
     }
 
     fn measures_time(&self) -> bool {
-        self.measures_slowness()
+        self.counts_slow_calls()
     }
 
     fn dates_successes(&self) -> bool {
-        self.has_window_of_time()
+        self.has_time_window()
     }
 
     fn kind(&self) -> GateKind {
