@@ -20,8 +20,8 @@
 mod config;
 mod entering;
 mod line;
-mod owed;
 mod permit;
+mod reservation;
 mod serving;
 mod waiters;
 mod waiting;
@@ -35,8 +35,8 @@ use quorate_core::Time;
 pub use self::config::BulkheadConfig;
 pub use self::entering::Entering;
 pub use self::line::BulkheadLine;
-use self::owed::Debt;
 pub use self::permit::BulkheadPermit;
+use self::reservation::Reservation;
 use self::waiters::Waiters;
 use crate::sync::{Apart, AtomicU32, AtomicU64, Lost, Mutex, Ordering, hold};
 use crate::{Caller, ConfigError, Deadline, Rejected, RejectedBy, Timer};
@@ -72,33 +72,33 @@ pub struct Bulkhead {
     /// Permits in use (32 bits), the limit (31 bits) and a has-waiters flag.
     word: Apart<AtomicU64>,
     partitions: Box<[Partition]>,
-    weights: u64,
+    weight_sum: u64,
     config: BulkheadConfig,
     waiters: Mutex<Waiters>,
 }
 
-/// One tenant's part.
+/// One tenant's share of the permits and of the wait queue.
 struct Partition {
     weight: u32,
     /// Queue capacity.
     queue: usize,
     /// Queue length, updated under the queue lock.
     waiting: AtomicU32,
-    /// Permits out.
-    out: AtomicU32,
-    debt: Debt,
+    /// Permits in use. It is counted only if there are several partitions.
+    in_use: AtomicU32,
+    reservation: Reservation,
 }
 
 const WAITING: u64 = 1 << 63;
 const LIMIT_SHIFT: u32 = 32;
-const OUT_MASK: u64 = u32::MAX as u64;
+const IN_USE_MASK: u64 = u32::MAX as u64;
 
 fn limit_of(word: u64) -> u32 {
     ((word & !WAITING) >> LIMIT_SHIFT) as u32
 }
 
-fn out_of(word: u64) -> u32 {
-    (word & OUT_MASK) as u32
+fn in_use_of(word: u64) -> u32 {
+    (word & IN_USE_MASK) as u32
 }
 
 impl Bulkhead {
@@ -110,21 +110,21 @@ impl Bulkhead {
     pub fn new(config: BulkheadConfig) -> Result<Self, ConfigError> {
         config.check()?;
         let weights = if config.weights.is_empty() { &[1][..] } else { &config.weights[..] };
-        let all: u64 = weights.iter().map(|weight| u64::from(*weight)).sum();
+        let weight_sum: u64 = weights.iter().map(|weight| u64::from(*weight)).sum();
         let partitions = weights
             .iter()
             .map(|weight| Partition {
                 weight: *weight,
-                queue: queue_of(config.queue, *weight, all),
+                queue: queue_of(config.queue, *weight, weight_sum),
                 waiting: AtomicU32::new(0),
-                out: AtomicU32::new(0),
-                debt: Debt::default(),
+                in_use: AtomicU32::new(0),
+                reservation: Reservation::default(),
             })
             .collect();
         Ok(Self {
             word: Apart(AtomicU64::new(u64::from(config.limit) << LIMIT_SHIFT)),
             partitions,
-            weights: all,
+            weight_sum,
             waiters: Mutex::new(Waiters::new(weights.len())),
             config,
         })
@@ -265,7 +265,7 @@ impl Bulkhead {
         let limit = limit.clamp(1, LIMIT_MAX);
         let mut word = self.word.load(Ordering::Relaxed);
         loop {
-            let next = word & (WAITING | OUT_MASK) | u64::from(limit) << LIMIT_SHIFT;
+            let next = word & (WAITING | IN_USE_MASK) | u64::from(limit) << LIMIT_SHIFT;
             match self.word.compare_exchange_weak(word, next, Ordering::AcqRel, Ordering::Relaxed) {
                 Ok(_) => break,
                 Err(seen) => word = seen,
@@ -285,34 +285,37 @@ impl Bulkhead {
         }
         let mut count = 0;
         while let Some(waker) = self.expire_one(now) {
-            waker.into_iter().for_each(Waker::wake);
+            if let Some(waker) = waker {
+                waker.wake();
+            }
             count += 1;
         }
         if count > 0 {
             // The expired waiter may have held the timer for a reservation, so wake another.
             self.serve(Some(now));
         }
-        self.forgive(now);
+        self.expire_reservations(now);
         count
     }
 
     fn expire_one(&self, now: Time) -> Option<Option<Waker>> {
         let mut waiters = hold(&self.waiters);
         let waker = waiters.expire_one(now)?;
-        self.settle_all(&waiters);
+        self.publish_queue_lengths(&waiters);
         Some(waker)
     }
 
     /// Returns when [`expire`](Self::expire) is next needed, if at all.
     pub fn deadline(&self) -> Option<Time> {
         let deadline = hold(&self.waiters).deadline();
-        let lapse = Some(self.lapse(Time::ZERO)).filter(|lapse| *lapse < Time::MAX);
-        [deadline, lapse].into_iter().flatten().min()
+        let next_reservation_expiry = Some(self.next_reservation_expiry(Time::ZERO))
+            .filter(|next_reservation_expiry| *next_reservation_expiry < Time::MAX);
+        [deadline, next_reservation_expiry].into_iter().flatten().min()
     }
 
     /// Returns the number of permits in use.
     pub fn in_use(&self) -> u32 {
-        out_of(self.word.load(Ordering::Relaxed))
+        in_use_of(self.word.load(Ordering::Relaxed))
     }
 
     /// Returns the number of queued calls.
@@ -330,12 +333,13 @@ impl Bulkhead {
         self.share_of(self.existing(partition), self.limit())
     }
 
-    /// How many permits may be given.
+    /// The permits that are not in use, including reserved ones.
     fn free(&self) -> u32 {
         let word = self.word.load(Ordering::Acquire);
-        limit_of(word).saturating_sub(out_of(word))
+        limit_of(word).saturating_sub(in_use_of(word))
     }
 
+    /// An index that is out of range selects the last partition.
     #[inline]
     pub(crate) fn existing(&self, partition: usize) -> usize {
         partition.min(self.partitions.len() - 1)
@@ -347,28 +351,28 @@ impl Bulkhead {
     }
 
     fn share_of(&self, partition: usize, limit: u32) -> u32 {
-        let share = u64::from(limit) * u64::from(self.partitions[partition].weight) / self.weights;
+        let share = u64::from(limit) * u64::from(self.partitions[partition].weight) / self.weight_sum;
         u32::try_from(share).unwrap_or(u32::MAX).max(1)
     }
 
     #[inline]
     pub(crate) fn take(&self, now: Time, partition: usize) -> Result<(), Rejected> {
         let taken = if self.partitions.len() == 1 {
-            self.take_any(Overtaking::No)
+            self.take_from_limit(Overtaking::No)
         } else {
-            self.take_part(now, partition)
+            self.take_in_partition(now, partition)
         };
         if taken { Ok(()) } else { Err(Rejected::new(RejectedBy::BulkheadFull, None)) }
     }
 
     /// Takes a permit from the global count.
     #[inline]
-    fn take_any(&self, overtaking: Overtaking) -> bool {
+    fn take_from_limit(&self, overtaking: Overtaking) -> bool {
         let mut lost = Lost::default();
         loop {
             let word = self.word.load(Ordering::Relaxed);
             let barred = overtaking == Overtaking::No && word & WAITING != 0;
-            if barred || out_of(word) >= limit_of(word) {
+            if barred || in_use_of(word) >= limit_of(word) {
                 return false;
             }
             match self.word.compare_exchange_weak(word, word + 1, Ordering::AcqRel, Ordering::Relaxed) {
@@ -380,24 +384,23 @@ impl Bulkhead {
 
     /// Takes a permit for a partition, unless it is reserved for another.
     #[inline(never)]
-    fn take_part(&self, now: Time, at: usize) -> bool {
+    fn take_in_partition(&self, now: Time, at: usize) -> bool {
         let partition = &self.partitions[at];
         let waiting = self.word.load(Ordering::Acquire) & WAITING != 0;
-        let is_own = || partition.out.load(Ordering::Acquire) < self.share_of(at, self.limit());
-        let own = is_own();
-        let may = match (waiting, own) {
+        let is_below_share = partition.in_use.load(Ordering::Acquire) < self.share_of(at, self.limit());
+        let may_take = match (waiting, is_below_share) {
             // Free permits are reserved ones. Take one, but do not overtake this partition's waiters.
-            (true, true) => self.is_owed(at, now) && partition.waiting.load(Ordering::Acquire) == 0,
+            (true, true) => self.has_reservation(at, now) && partition.waiting.load(Ordering::Acquire) == 0,
             (true, false) => false,
-            (false, _) => !self.is_held_back(at, Some(now)),
+            (false, _) => !self.is_reserved_for_others(at, Some(now)),
         };
         let overtaking = if waiting { Overtaking::Yes } else { Overtaking::No };
-        if may && self.take_any(overtaking) {
-            let out = partition.out.fetch_add(1, Ordering::AcqRel);
+        if may_take && self.take_from_limit(overtaking) {
+            let in_use = partition.in_use.fetch_add(1, Ordering::AcqRel);
             // Concurrent calls may have used up the partition's share.
-            if out < self.share_of(at, self.limit()) {
-                self.pay(at);
-            } else if self.is_held_back_of(at, Some(now), self.free() + 1) {
+            if in_use < self.share_of(at, self.limit()) {
+                self.use_reserved_permit(at);
+            } else if self.are_reserved_for_others(at, Some(now), self.free() + 1) {
                 self.give_back(at);
                 return false;
             }
@@ -406,11 +409,12 @@ impl Bulkhead {
             }
             return true;
         }
-        if own {
-            self.owe(at, now);
+        // Other partitions have borrowed its share, so it gets the next permit that they release.
+        if is_below_share {
+            self.reserve(at, now);
         }
         if waiting {
-            self.forgive(now);
+            self.expire_reservations(now);
         }
         false
     }
@@ -418,7 +422,7 @@ impl Bulkhead {
     #[inline]
     pub(crate) fn give_back(&self, partition: usize) {
         if self.partitions.len() > 1 {
-            self.partitions[partition].out.fetch_sub(1, Ordering::AcqRel);
+            self.partitions[partition].in_use.fetch_sub(1, Ordering::AcqRel);
         }
         if self.word.fetch_sub(1, Ordering::AcqRel) & WAITING != 0 {
             self.serve(None);
@@ -435,7 +439,7 @@ enum Overtaking {
 
 const LIMIT_MAX: u32 = u32::MAX >> 1;
 
-/// A partition's share of the queue: rounded down, but one at least, if there is any.
+/// A partition's share of the queue: rounded down, but at least 1 unless there is no queue.
 fn queue_of(queue: usize, weight: u32, weights: u64) -> usize {
     let share = queue as u128 * u128::from(weight) / u128::from(weights.max(1));
     usize::try_from(share).unwrap_or(queue).max(queue.min(1))

@@ -31,8 +31,8 @@ mod keyed;
 mod log;
 mod paced;
 mod quota;
+mod quotas;
 mod sliding;
-mod terms;
 mod throttle;
 
 pub use self::fair_queue::{FairEntry, FairQueue, FairQueueConfig};

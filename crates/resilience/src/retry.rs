@@ -39,11 +39,12 @@ mod predicate;
 #[cfg(feature = "tokio")]
 mod run;
 mod smooth;
+mod state;
 
 use std::fmt;
 use std::time::Duration;
 
-use quorate_core::{Outcome, Time};
+use quorate_core::Time;
 use thiserror::Error;
 
 #[cfg(feature = "tokio")]
@@ -51,17 +52,16 @@ pub use self::borrowing::{Borrowed, retry_if_mut};
 #[doc(alias("retry budget", "retry storm"))]
 pub use self::budget::RetryBudget;
 pub use self::budget::{Budget, BudgetConfig, Charge, Paid, ThrottleBudget, TokenBudget, TokenConfig};
-use self::failure::Cause;
 pub use self::failure::{Failure, Hint};
 pub use self::pauses::Pauses;
-use self::pauses::Pausing;
 #[cfg(feature = "tokio")]
 pub use self::predicate::retry_if;
 #[cfg(feature = "tokio")]
 pub use self::run::retry;
 pub use self::smooth::{SmoothBackoff, spread_pause};
+pub(crate) use self::state::RetryState;
 use crate::ConfigError;
-use crate::route::{Repeat, Target};
+use crate::route::Repeat;
 
 pub use quorate_core::{Backoff, Jitter, Rng};
 
@@ -348,129 +348,6 @@ impl Attempts<'_> {
     pub fn succeeded(self) {
         if let Some(budget) = &self.policy.budget {
             budget.succeeded(self.state.charge);
-        }
-    }
-}
-
-/// Bounds one call's connection attempts when a large service goes down.
-const FAILOVERS_MAX: u32 = 64;
-
-/// Retry state that does not borrow its policy.
-#[derive(Clone, Debug)]
-pub(crate) struct RetryState {
-    pub(crate) made: u32,
-    /// The attempts that do not count towards the limit.
-    failovers: u32,
-    /// Whether a hedge was not sent, so that the next one takes over its attempt and its charge.
-    has_unsent_hedge: bool,
-    /// The end of the `Retry-After` of a backend that was left for another.
-    postponed: Time,
-    pub(crate) end: Time,
-    /// Made with the first failure: most calls have none.
-    pausing: Option<Pausing>,
-    /// What the last retry took.
-    charge: Option<Charge>,
-}
-
-impl RetryState {
-    pub(crate) fn new(end: Time) -> Self {
-        Self {
-            made: 1,
-            failovers: 0,
-            has_unsent_hedge: false,
-            postponed: Time::ZERO,
-            end,
-            pausing: None,
-            charge: None,
-        }
-    }
-
-    pub(crate) fn has_attempts_left(&self, policy: &RetryPolicy) -> bool {
-        self.made - self.failovers < policy.config.attempts
-    }
-
-    /// Begins an attempt beside those that are still open.
-    pub(crate) fn hedge(&mut self, policy: &RetryPolicy, now: Time) -> Result<(), NoRetry> {
-        if std::mem::take(&mut self.has_unsent_hedge) {
-            self.failovers += 1;
-        } else if !self.has_attempts_left(policy) {
-            return Err(NoRetry::Attempts);
-        } else if let Some(budget) = &policy.budget {
-            self.charge = Some(budget.withdraw(now, None).ok_or(NoRetry::Budget)?);
-        }
-        self.made += 1;
-        Ok(())
-    }
-
-    pub(crate) fn note_unsent_hedge(&mut self) {
-        self.has_unsent_hedge = self.failovers < FAILOVERS_MAX;
-    }
-
-    pub(crate) fn retry(
-        &mut self,
-        policy: &RetryPolicy,
-        now: Time,
-        failure: Failure,
-        Repeat { target, is_unsent }: Repeat,
-        rng: impl FnOnce() -> Rng,
-    ) -> Result<Duration, NoRetry> {
-        match (failure.outcome(), failure.cause()) {
-            (Outcome::Done, _) => return Err(NoRetry::Done),
-            (_, Cause::Permanent) => return Err(NoRetry::Permanent),
-            // An attempt that timed out waiting for capacity is retried like any timeout.
-            (_, Cause::OwnRejection) if !policy.own_rejections && !failure.is_timeout() => {
-                return Err(NoRetry::OwnRejection);
-            }
-            (Outcome::Unknown, _) if !policy.idempotent => return Err(NoRetry::Unknown),
-            (Outcome::NotDone | Outcome::Unknown, _) => {}
-        }
-        let is_free = is_unsent && target == Target::Working && self.failovers < FAILOVERS_MAX;
-        if !is_free && !self.has_attempts_left(policy) {
-            return Err(NoRetry::Attempts);
-        }
-        let is_failover = matches!(target, Target::Working | Target::Other);
-        let next_pause = || {
-            let new = || Pausing::new(policy.pauses, &policy.config, rng());
-            self.pausing.get_or_insert_with(new).next_pause()
-        };
-        let pause = match failure.hint() {
-            Some(Hint::Stop) => return Err(NoRetry::Told),
-            // An overloaded backend speaks only for itself.
-            Some(Hint::After(pause)) if is_failover && failure.is_for_load() => {
-                self.postponed = self.postponed.max(now + pause);
-                Duration::ZERO
-            }
-            Some(Hint::After(least)) if policy.pauses.are_by_chance(&policy.config) => {
-                let pause = least.saturating_add(next_pause());
-                if now + pause < self.end { pause } else { least }
-            }
-            Some(Hint::After(pause)) => pause,
-            Some(Hint::Exactly(pause)) => {
-                self.pausing = None;
-                pause
-            }
-            None if is_failover => Duration::ZERO,
-            None => next_pause(),
-        };
-        let pause = if is_failover { pause } else { pause.max(self.postponed.since(now)) };
-        if now + pause >= self.end {
-            return Err(NoRetry::Deadline);
-        }
-        // As in gRPC proposal A6, each repeat of a request that may have reached a server is charged.
-        if let Some(budget) = policy.budget.as_ref().filter(|_| !is_unsent) {
-            self.charge = Some(budget.withdraw(now, Some(&failure)).ok_or(NoRetry::Budget)?);
-        }
-        self.made += 1;
-        self.failovers += u32::from(is_free);
-        Ok(pause)
-    }
-
-    /// Reports success to all budgets, passing the last charge to the retry policy's own.
-    pub(crate) fn succeeded(&self, policy: Option<&RetryPolicy>, budgets: &[Budget]) {
-        let own = policy.and_then(RetryPolicy::budget);
-        for budget in budgets {
-            let is_own = own.is_some_and(|own| own.is_same(budget));
-            budget.succeeded(self.charge.filter(|_| is_own));
         }
     }
 }

@@ -1,3 +1,5 @@
+//! A bulkhead's settings.
+
 use std::time::Duration;
 
 use super::LIMIT_MAX;

@@ -1,3 +1,5 @@
+//! The future that waits for a permit, without a timer.
+
 use std::fmt;
 use std::future::Future;
 use std::ops::Deref;
@@ -24,26 +26,26 @@ use crate::{Rejected, RejectedBy};
 pub struct Entering<B: Deref<Target = Bulkhead> + Clone> {
     bulkhead: B,
     partition: usize,
-    turn: Turn,
+    state: State,
 }
 
 #[derive(Clone, Copy)]
-enum Turn {
+enum State {
     /// The permit is held here.
-    Come,
+    Granted,
     Waiting(u32),
-    Over,
+    Finished,
 }
 
 impl<B: Deref<Target = Bulkhead> + Clone> Entering<B> {
     pub(super) fn begin(bulkhead: B, now: Time, partition: usize, deadline: Time) -> Result<Self, Rejected> {
-        let place = bulkhead.line_up(now, partition, deadline)?;
-        Ok(Self { bulkhead, partition, turn: place.map_or(Turn::Come, Turn::Waiting) })
+        let slot = bulkhead.acquire_or_enqueue(now, partition, deadline)?;
+        Ok(Self { bulkhead, partition, state: slot.map_or(State::Granted, State::Waiting) })
     }
 
     /// Returns whether the call was queued and this future has not yet resolved.
     pub fn is_waiting(&self) -> bool {
-        matches!(self.turn, Turn::Waiting(_))
+        matches!(self.state, State::Waiting(_))
     }
 
     /// Returns the partition index.
@@ -56,15 +58,15 @@ impl<B: Deref<Target = Bulkhead> + Clone + Unpin> Future for Entering<B> {
     type Output = Result<BulkheadPermit<B>, Rejected>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let answer = match self.turn {
-            Turn::Come => Answer::Granted,
-            Turn::Over => return Poll::Ready(Err(Rejected::new(RejectedBy::TooLate, None))),
-            Turn::Waiting(at) => match self.bulkhead.look_from(at, context) {
+        let answer = match self.state {
+            State::Granted => Answer::Granted,
+            State::Finished => return Poll::Ready(Err(Rejected::new(RejectedBy::TooLate, None))),
+            State::Waiting(at) => match self.bulkhead.poll_waiter(at, context) {
                 Some(answer) => answer,
                 None => return Poll::Pending,
             },
         };
-        self.turn = Turn::Over;
+        self.state = State::Finished;
         Poll::Ready(match answer {
             Answer::Granted => Ok(BulkheadPermit::new(self.bulkhead.clone(), self.partition)),
             Answer::TooLate => Err(Rejected::new(RejectedBy::TooLate, None)),
@@ -74,10 +76,10 @@ impl<B: Deref<Target = Bulkhead> + Clone + Unpin> Future for Entering<B> {
 
 impl<B: Deref<Target = Bulkhead> + Clone> Drop for Entering<B> {
     fn drop(&mut self) {
-        match self.turn {
-            Turn::Over => {}
-            Turn::Come => self.bulkhead.give_back(self.partition),
-            Turn::Waiting(at) => self.bulkhead.vacate(at, self.partition),
+        match self.state {
+            State::Finished => {}
+            State::Granted => self.bulkhead.give_back(self.partition),
+            State::Waiting(at) => self.bulkhead.cancel_waiter(at, self.partition),
         }
     }
 }

@@ -7,13 +7,14 @@ use std::task::Context;
 use quorate_core::Time;
 
 use super::Bulkhead;
+use super::serving::Arrival;
 use super::waiters::{Answer, Found};
 use crate::sync::{Ordering, hold};
 use crate::{Caller, Ended, Gate, Pass, Rejected, RejectedBy, Turn};
 
 impl Bulkhead {
     /// Takes a permit (`None`) or returns a queue slot.
-    pub(super) fn line_up(
+    pub(super) fn acquire_or_enqueue(
         &self,
         now: Time,
         partition: usize,
@@ -23,22 +24,22 @@ impl Bulkhead {
             return Err(Rejected::new(RejectedBy::TooLate, None));
         }
         self.expire(now);
-        match self.enter_line(now, partition, deadline) {
-            None => Ok(None),
-            Some(Some(at)) => Ok(Some(at)),
-            Some(None) => Err(Rejected::new(RejectedBy::QueueFull, None)),
+        match self.arrive(now, partition, deadline) {
+            Arrival::Granted => Ok(None),
+            Arrival::Queued(slot) => Ok(Some(slot)),
+            Arrival::QueueFull => Err(Rejected::new(RejectedBy::QueueFull, None)),
         }
     }
 
     /// Polls a queue slot. Returning its result frees the slot.
-    pub(super) fn look_from(&self, at: u32, context: &mut Context<'_>) -> Option<Answer> {
-        let found = hold(&self.waiters).look(at, context);
+    pub(super) fn poll_waiter(&self, at: u32, context: &mut Context<'_>) -> Option<Answer> {
+        let found = hold(&self.waiters).poll(at, context);
         match found {
             Found::Answer(answer) => Some(answer),
             Found::Nothing => None,
             Found::OtherWaker => {
                 let waker = context.waker().clone();
-                let (answer, old) = hold(&self.waiters).keep(at, waker);
+                let (answer, old) = hold(&self.waiters).set_waker(at, waker);
                 drop(old);
                 answer
             }
@@ -46,11 +47,11 @@ impl Bulkhead {
     }
 
     /// Cancels a waiter, passing on any permit it was granted.
-    pub(super) fn vacate(&self, at: u32, partition: usize) {
+    pub(super) fn cancel_waiter(&self, at: u32, partition: usize) {
         let (answer, waker) = {
             let mut waiters = hold(&self.waiters);
             let left = waiters.leave(at);
-            self.settle(&waiters, partition);
+            self.publish_queue_length(&waiters, partition);
             left
         };
         drop(waker);
@@ -118,26 +119,26 @@ impl Gate for BulkheadLine {
 
     fn line_up(&self, now: Time, caller: &Caller, deadline: Time) -> Result<Turn, Rejected> {
         let partition = self.0.partition_of(caller);
-        Ok(match self.0.line_up(now, partition, deadline)? {
-            None => come(partition),
+        Ok(match self.0.acquire_or_enqueue(now, partition, deadline)? {
+            None => admitted(partition),
             Some(at) => Turn::Waits { ticket: (partition as u64) << 32 | u64::from(at), look_at: now },
         })
     }
 
     fn look(&self, ticket: u64, now: Time, context: &mut Context<'_>) -> Result<Turn, Rejected> {
-        let (at, partition) = place(ticket);
+        let (at, partition) = split_ticket(ticket);
         self.0.expire(now);
-        match self.0.look_from(at, context) {
-            Some(Answer::Granted) => Ok(come(partition)),
+        match self.0.poll_waiter(at, context) {
+            Some(Answer::Granted) => Ok(admitted(partition)),
             Some(Answer::TooLate) => Err(Rejected::new(RejectedBy::TooLate, None)),
             // A permit may be held back for another partition until then.
-            None => Ok(Turn::Waits { ticket, look_at: self.0.lapse(now) }),
+            None => Ok(Turn::Waits { ticket, look_at: self.0.next_reservation_expiry(now) }),
         }
     }
 
     fn step_out(&self, ticket: u64, _now: Time) {
-        let (at, partition) = place(ticket);
-        self.0.vacate(at, partition);
+        let (at, partition) = split_ticket(ticket);
+        self.0.cancel_waiter(at, partition);
     }
 
     fn leave(&self, ticket: u64, began: Time, now: Time, ended: Ended) {
@@ -157,12 +158,12 @@ impl Gate for BulkheadLine {
     }
 }
 
-fn come(partition: usize) -> Turn {
+fn admitted(partition: usize) -> Turn {
     Turn::Come(Pass { ticket: partition as u64, ..Pass::default() })
 }
 
 /// Splits a ticket into its queue slot and partition.
-fn place(ticket: u64) -> (u32, usize) {
+fn split_ticket(ticket: u64) -> (u32, usize) {
     (ticket as u32, (ticket >> 32) as usize)
 }
 

@@ -1,3 +1,5 @@
+//! The permit that a call holds while it runs.
+
 use std::fmt;
 use std::ops::Deref;
 

@@ -13,8 +13,17 @@ enum Served {
     /// A waiter was admitted.
     One(Option<Waker>),
     /// The permit is reserved. The first waiter must set a timer for the reservation's expiry.
-    HeldBack(Option<Waker>),
+    Reserved(Option<Waker>),
     Nobody,
+}
+
+/// What happens to a call that is willing to wait.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Arrival {
+    Granted,
+    /// It waits in this slot.
+    Queued(u32),
+    QueueFull,
 }
 
 impl Bulkhead {
@@ -24,9 +33,10 @@ impl Bulkhead {
         loop {
             let served = self.serve_one(&mut hold(&self.waiters), now);
             match served {
-                Served::One(waker) => waker.into_iter().for_each(Waker::wake),
-                Served::HeldBack(waker) => return waker.into_iter().for_each(Waker::wake),
-                Served::Nobody => return,
+                Served::One(Some(waker)) => waker.wake(),
+                Served::One(None) => {}
+                Served::Reserved(Some(waker)) => return waker.wake(),
+                Served::Reserved(None) | Served::Nobody => return,
             }
         }
     }
@@ -38,32 +48,34 @@ impl Bulkhead {
     }
 
     fn serve_one(&self, waiters: &mut Waiters, now: Option<Time>) -> Served {
-        let may = |at: usize| !self.is_held_back(at, now);
-        let Some(partition) = waiters.next(|at| self.standing(at), may) else {
-            let first = waiters.next(|at| self.standing(at), |_| true);
-            return first.map_or(Served::Nobody, |first| Served::HeldBack(waiters.rouse(first)));
+        let is_eligible = |at: usize| !self.is_reserved_for_others(at, now);
+        let Some(partition) = waiters.next(|at| self.usage(at), is_eligible) else {
+            return match waiters.next(|at| self.usage(at), |_| true) {
+                Some(first) => Served::Reserved(waiters.take_first_waker(first)),
+                None => Served::Nobody,
+            };
         };
-        if !self.take_any(Overtaking::Yes) {
+        if !self.take_from_limit(Overtaking::Yes) {
             return Served::Nobody;
         }
         if self.partitions.len() > 1 {
-            let out = self.partitions[partition].out.fetch_add(1, Ordering::AcqRel);
-            if out < self.share_of(partition, self.limit()) {
-                self.pay(partition);
+            let in_use = self.partitions[partition].in_use.fetch_add(1, Ordering::AcqRel);
+            if in_use < self.share_of(partition, self.limit()) {
+                self.use_reserved_permit(partition);
             }
         }
         let waker = waiters.grant(partition);
-        self.settle(waiters, partition);
+        self.publish_queue_length(waiters, partition);
         Served::One(waker)
     }
 
-    /// Returns `None` for a permit, `Some(Some(slot))` if queued, or `Some(None)` if the queue is full.
-    pub(super) fn enter_line(&self, now: Time, partition: usize, deadline: Time) -> Option<Option<u32>> {
-        let (place, woken) = {
+    /// Takes a permit or joins the queue, under the queue lock.
+    pub(super) fn arrive(&self, now: Time, partition: usize, deadline: Time) -> Arrival {
+        let (arrival, woken) = {
             let mut waiters = hold(&self.waiters);
             // Fast path: there are no waiters to overtake.
             if waiters.len() == 0 && self.take(now, partition).is_ok() {
-                return None;
+                return Arrival::Granted;
             }
             self.word.fetch_or(WAITING, Ordering::AcqRel);
             let at = waiters.push(partition, deadline);
@@ -73,39 +85,41 @@ impl Bulkhead {
             loop {
                 match self.serve_one(&mut waiters, Some(now)) {
                     Served::One(waker) => woken.extend(waker),
-                    Served::HeldBack(waker) => break woken.extend(waker),
+                    Served::Reserved(waker) => break woken.extend(waker),
                     Served::Nobody => break,
                 }
             }
-            let place = if waiters.take_granted(at) {
-                None
+            let arrival = if waiters.take_granted(at) {
+                Arrival::Granted
             } else if waiters.len_of(partition) <= self.partitions[partition].queue {
-                Some(Some(at))
+                Arrival::Queued(at)
             } else {
                 waiters.leave(at);
-                Some(None)
+                Arrival::QueueFull
             };
-            self.settle(&waiters, partition);
-            (place, woken)
+            self.publish_queue_length(&waiters, partition);
+            (arrival, woken)
         };
-        woken.into_iter().for_each(Waker::wake);
-        if place.is_some() && self.partitions.len() > 1 {
-            let out = self.partitions[partition].out.load(Ordering::Acquire);
-            if out < self.share_of(partition, self.limit()) {
-                self.owe(partition, now);
+        for waker in woken {
+            waker.wake();
+        }
+        if arrival != Arrival::Granted && self.partitions.len() > 1 {
+            let in_use = self.partitions[partition].in_use.load(Ordering::Acquire);
+            if in_use < self.share_of(partition, self.limit()) {
+                self.reserve(partition, now);
             }
         }
-        place
+        arrival
     }
 
     /// How many permits a partition has, and its weight.
-    fn standing(&self, partition: usize) -> (u32, u32) {
+    fn usage(&self, partition: usize) -> (u32, u32) {
         let partition = &self.partitions[partition];
-        (partition.out.load(Ordering::Acquire), partition.weight)
+        (partition.in_use.load(Ordering::Acquire), partition.weight)
     }
 
     /// Publishes a partition's queue length and clears the waiting flag if possible. Requires the queue lock.
-    pub(super) fn settle(&self, waiters: &Waiters, partition: usize) {
+    pub(super) fn publish_queue_length(&self, waiters: &Waiters, partition: usize) {
         let len = u32::try_from(waiters.len_of(partition)).unwrap_or(u32::MAX);
         self.partitions[partition].waiting.store(len, Ordering::Release);
         if waiters.len() == 0 && self.word.load(Ordering::Relaxed) & WAITING != 0 {
@@ -113,7 +127,9 @@ impl Bulkhead {
         }
     }
 
-    pub(super) fn settle_all(&self, waiters: &Waiters) {
-        (0..self.partitions.len()).for_each(|partition| self.settle(waiters, partition));
+    pub(super) fn publish_queue_lengths(&self, waiters: &Waiters) {
+        for partition in 0..self.partitions.len() {
+            self.publish_queue_length(waiters, partition);
+        }
     }
 }

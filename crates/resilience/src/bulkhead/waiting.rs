@@ -19,14 +19,14 @@ pub(super) async fn wait<B: Deref<Target = Bulkhead> + Clone + Unpin, C: Timer>(
     }
     loop {
         let now = clock.now();
-        let until = deadline.time().min(bulkhead.lapse(now));
+        let until = deadline.time().min(bulkhead.next_reservation_expiry(now));
         let mut sleep = pin!(clock.sleep(until.since(now)));
         let turn = poll_fn(|context| {
             if let Poll::Ready(turn) = Pin::new(&mut entering).poll(context) {
                 return Poll::Ready(Some(turn));
             }
             // A reservation made since the timer was set may expire sooner.
-            if deadline.time().min(bulkhead.lapse(now)) < until {
+            if deadline.time().min(bulkhead.next_reservation_expiry(now)) < until {
                 return Poll::Ready(None);
             }
             // Tokio's timers stay pending while the task has no cooperative budget left.

@@ -274,7 +274,7 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         } else if failure.is_for_load() {
             [Ended::Overload; 3]
         } else if self.has_kept_to_its_end(hedge, now, &failure) {
-            failure = failure.for_want_of_time();
+            failure = failure.marked_as_timeout();
             self.run_out_of_time(hedge, now, others)
         } else if failure.is_timeout() {
             [Ended::TimedOut; 3]

@@ -1,3 +1,5 @@
+//! Start-time fair queueing: entries leave in the order of their virtual start times, which advance by cost over the tenant's weight.
+
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -39,20 +41,20 @@ pub struct FairQueue<T> {
     index: BTreeMap<u64, u32>,
     tenants: Vec<Tenant>,
     /// Backlogged tenants, ordered by their first entry's virtual start time, then by arrival.
-    firsts: Heap<(u128, u64)>,
+    heads: Heap<(u128, u64)>,
     /// Idle tenants, ordered by virtual finish time.
     idle: Heap<u128>,
     entries: Lists<Entry<T>>,
     /// The start of what was popped last.
     virtual_time: u128,
     /// The largest virtual finish time.
-    paid_by: u128,
+    latest_finish: u128,
     pushed: u64,
     len: usize,
 }
 
 struct Tenant {
-    name: u64,
+    id: u64,
     weight: u32,
     /// Virtual finish time of the tenant's last entry.
     finish: u128,
@@ -65,7 +67,7 @@ struct Entry<T> {
     cost: u32,
     start: u128,
     /// Virtual time at arrival, a lower bound for `start`.
-    came: u128,
+    arrived_at: u128,
     /// Its cost over the weight.
     length: u128,
     number: u64,
@@ -131,11 +133,11 @@ impl<T> FairQueue<T> {
             config,
             index: BTreeMap::new(),
             tenants: Vec::new(),
-            firsts: Heap::new(),
+            heads: Heap::new(),
             idle: Heap::new(),
             entries: Lists::new(),
             virtual_time: 0,
-            paid_by: 0,
+            latest_finish: 0,
             pushed: 0,
             len: 0,
         })
@@ -180,15 +182,15 @@ impl<T> FairQueue<T> {
         let start = known.finish.max(self.virtual_time);
         let length = u128::from(cost) * SCALE / u128::from(weight);
         let number = self.pushed;
-        let came = self.virtual_time;
+        let arrived_at = self.virtual_time;
         known.finish = start + length;
-        self.paid_by = self.paid_by.max(known.finish);
+        self.latest_finish = self.latest_finish.max(known.finish);
         if known.entries.is_empty() {
             self.idle.remove(at);
-            self.firsts.set(at, (start, number));
+            self.heads.set(at, (start, number));
         }
         self.len += 1;
-        let entry = Entry { item, tenant: at, cost, start, came, length, number };
+        let entry = Entry { item, tenant: at, cost, start, arrived_at, length, number };
         Ok(self.entries.push(&mut known.entries, entry))
     }
 
@@ -200,15 +202,15 @@ impl<T> FairQueue<T> {
         self.place(tenant);
         if self.len == 0 {
             // The queue is idle, so all tenants start level.
-            self.virtual_time = self.paid_by;
+            self.virtual_time = self.latest_finish;
         }
-        Some(FairEntry { tenant: self.tenants[tenant as usize].name, cost, item })
+        Some(FairEntry { tenant: self.tenants[tenant as usize].id, cost, item })
     }
 
     /// Returns the next entry without removing it.
     pub fn peek(&self) -> Option<FairEntry<&T>> {
         let Entry { item, tenant, cost, .. } = self.entries.get(self.first()?)?;
-        Some(FairEntry { tenant: self.tenants[*tenant as usize].name, cost: *cost, item })
+        Some(FairEntry { tenant: self.tenants[*tenant as usize].id, cost: *cost, item })
     }
 
     /// Cancels an entry and moves its tenant's later entries up.
@@ -219,7 +221,7 @@ impl<T> FairQueue<T> {
         while let Some(later) = next {
             next = self.entries.after(later);
             let later = self.entries.get_mut(later)?;
-            later.start = finish.max(later.came);
+            later.start = finish.max(later.arrived_at);
             finish = later.start + later.length;
         }
         self.tenants[tenant as usize].finish = finish;
@@ -229,7 +231,7 @@ impl<T> FairQueue<T> {
 
     /// The entry that is next.
     pub(crate) fn first(&self) -> Option<u32> {
-        self.firsts.first().and_then(|(_, tenant)| self.tenants[tenant as usize].entries.first())
+        self.heads.first().and_then(|(_, tenant)| self.tenants[tenant as usize].entries.first())
     }
 
     /// Returns the number of entries.
@@ -257,10 +259,7 @@ impl<T> FairQueue<T> {
         if let Some(known) = known {
             return Ok(known);
         }
-        let name = tenant;
-        let weight = 1;
-        let finish = self.virtual_time;
-        let new = Tenant { name, weight, finish, entries: List::EMPTY };
+        let new = Tenant { id: tenant, weight: 1, finish: self.virtual_time, entries: List::EMPTY };
         let at = if self.tenants.len() < self.config.tenants {
             self.tenants.push(new);
             (self.tenants.len() - 1) as u32
@@ -268,7 +267,7 @@ impl<T> FairQueue<T> {
             let (_, least) = self.idle.first().ok_or(RejectedBy::TooManyTenants)?;
             self.idle.remove(least);
             let old = std::mem::replace(&mut self.tenants[least as usize], new);
-            self.index.remove(&old.name);
+            self.index.remove(&old.id);
             least
         };
         self.index.insert(tenant, at);
@@ -287,10 +286,10 @@ impl<T> FairQueue<T> {
         let known = &self.tenants[tenant as usize];
         match known.entries.first().and_then(|first| self.entries.get(first)) {
             None => {
-                self.firsts.remove(tenant);
+                self.heads.remove(tenant);
                 self.idle.set(tenant, known.finish);
             }
-            Some(first) => self.firsts.set(tenant, (first.start, first.number)),
+            Some(first) => self.heads.set(tenant, (first.start, first.number)),
         }
     }
 }

@@ -1,12 +1,14 @@
+//! The rate limiter for one quota. The algorithm is in [`cell`](super::cell).
+
 use std::fmt;
 use std::time::Duration;
 
 use quorate_core::Time;
 
 use super::Quota;
-use super::cell::{Asked, Cell, Taken};
+use super::cell::{Cell, CellContext, Grant};
 use super::paced::PacedQueue;
-use super::terms::{Fresh, Newest, Terms};
+use super::quotas::{LatestGrant, OnQuotaChange, Quotas};
 use crate::Rejected;
 use crate::clock::tick::Reading;
 use crate::sync::{Apart, Mutex, hold};
@@ -31,13 +33,13 @@ use crate::sync::{Apart, Mutex, hold};
 #[doc(alias("rate limit", "rate_limit", "GCRA", "token bucket", "leaky bucket"))]
 pub struct RateLimiter {
     state: Apart<State>,
-    terms: Terms,
+    quotas: Quotas,
 }
 
 #[derive(Default)]
 struct State {
     cell: Cell,
-    newest: Newest,
+    newest: LatestGrant,
     /// Allocated when a paced call first has to wait.
     paced: Mutex<Option<Box<PacedQueue>>>,
 }
@@ -45,7 +47,7 @@ struct State {
 impl RateLimiter {
     /// Creates a limiter with its full burst available.
     pub fn new(quota: Quota) -> Self {
-        Self { state: Apart::default(), terms: Terms::new(quota, Fresh::KeepsWhatIsLeft) }
+        Self { state: Apart::default(), quotas: Quotas::new(quota, OnQuotaChange::KeepPermits) }
     }
 
     /// Takes one permit at the system's current time, without waiting.
@@ -74,8 +76,8 @@ impl RateLimiter {
     /// On `wasm32-unknown-unknown`, which has no system clock. Use [`check`](Self::check) there.
     #[inline]
     pub fn check_now(&self) -> Result<(), Rejected> {
-        let Reading { now, lag } = self.terms.read_clock();
-        self.state.cell.take_one(Asked { lag, ..self.asked(now) }).map(drop)
+        let Reading { now, lag } = self.quotas.read_clock();
+        self.state.cell.take_one(CellContext { lag, ..self.context(now) }).map(drop)
     }
 
     /// Takes one permit at the time `now`, without waiting.
@@ -98,7 +100,7 @@ impl RateLimiter {
     /// [`RejectedBy::RateLimited`](crate::RejectedBy::RateLimited), with the time until the next permit.
     #[inline]
     pub fn check(&self, now: Time) -> Result<(), Rejected> {
-        self.state.cell.take_one(self.asked(now)).map(drop)
+        self.state.cell.take_one(self.context(now)).map(drop)
     }
 
     /// Takes all `permits` or none. A request for zero succeeds.
@@ -117,13 +119,13 @@ impl RateLimiter {
     /// Lets [`reserve`](Self::reserve) take permits up to `ahead_max` in advance, capped at 1 day.
     #[must_use]
     pub fn with_reservations(self, ahead_max: Duration) -> Self {
-        self.terms.set_ahead(ahead_max);
+        self.quotas.set_ahead(ahead_max);
         self
     }
 
     /// Raises the reservation horizon to at least `ahead`.
     pub(crate) fn allow_reservations(&self, ahead: Duration) {
-        self.terms.raise_ahead(ahead);
+        self.quotas.raise_ahead(ahead);
     }
 
     /// Changes the quota while the limiter is in use.
@@ -131,18 +133,18 @@ impl RateLimiter {
     /// Remaining permits are kept, up to the new burst, and reserved permits stay charged. A change does not refill the
     /// burst.
     pub fn change_quota(&self, now: Time, quota: Quota) {
-        let _held = self.terms.change(quota);
-        self.state.cell.renew(self.asked(now));
+        let _held = self.quotas.change(quota);
+        self.state.cell.convert_to_current_quota(self.context(now));
     }
 
     /// Returns the quota.
     pub fn quota(&self) -> Quota {
-        self.terms.quota()
+        self.quotas.quota()
     }
 
     /// Returns the number of permits available now.
     pub fn remaining(&self, now: Time) -> u32 {
-        self.state.cell.left(self.asked(now))
+        self.state.cell.left(self.context(now))
     }
 
     /// Reserves `permits` if they become available within `patience`. Sleep for [`Reservation::wait`] before using
@@ -168,20 +170,20 @@ impl RateLimiter {
     /// or [`RejectedBy::AboveBurst`](crate::RejectedBy::AboveBurst).
     pub fn reserve(&self, now: Time, permits: u32, patience: Duration) -> Result<Reservation<'_>, Rejected> {
         let taken = if permits == 0 {
-            Taken { wait: Duration::ZERO, word: 0 }
+            Grant { wait: Duration::ZERO, word: 0 }
         } else {
             self.take(now, permits, patience)?
         };
         Ok(Reservation { limiter: self, permits, began: now, taken })
     }
 
-    fn take(&self, now: Time, permits: u32, patience: Duration) -> Result<Taken, Rejected> {
-        self.state.cell.take(self.asked(now), permits, patience)
+    fn take(&self, now: Time, permits: u32, patience: Duration) -> Result<Grant, Rejected> {
+        self.state.cell.take(self.context(now), permits, patience)
     }
 
     #[inline]
-    fn asked(&self, now: Time) -> Asked<'_> {
-        Asked { terms: &self.terms, newest: &self.state.newest, now, lag: 0 }
+    fn context(&self, now: Time) -> CellContext<'_> {
+        CellContext { quotas: &self.quotas, newest: &self.state.newest, now, lag: 0 }
     }
 
     /// Locks the queue of all paced stages on this limiter. They share it because they reserve from the same slots.
@@ -192,14 +194,14 @@ impl RateLimiter {
     /// Takes one permit. Returns the delay and a ticket for [`give_back_one`](Self::give_back_one).
     pub(crate) fn take_one(&self, now: Time, patience: Duration) -> Result<(Duration, u64), Rejected> {
         if patience.is_zero() {
-            return self.state.cell.take_one(self.asked(now)).map(|word| (Duration::ZERO, word));
+            return self.state.cell.take_one(self.context(now)).map(|word| (Duration::ZERO, word));
         }
         self.take(now, 1, patience).map(|taken| (taken.wait, taken.word))
     }
 
     /// Gives back a permit that was taken at `began` and isn't used, as [`Reservation::cancel`] does.
     pub(crate) fn give_back_one(&self, now: Time, began: Time, taken: u64) {
-        self.state.cell.give_back(self.asked(now), (began, taken), 1);
+        self.state.cell.refund(self.context(now), (began, taken), 1);
     }
 }
 
@@ -216,7 +218,7 @@ pub struct Reservation<'a> {
     limiter: &'a RateLimiter,
     permits: u32,
     began: Time,
-    taken: Taken,
+    taken: Grant,
 }
 
 impl Reservation<'_> {
@@ -234,7 +236,7 @@ impl Reservation<'_> {
         if self.permits > 0 {
             let limiter = self.limiter;
             let taken = (self.began, self.taken.word);
-            limiter.state.cell.give_back(limiter.asked(now), taken, self.permits);
+            limiter.state.cell.refund(limiter.context(now), taken, self.permits);
         }
     }
 }

@@ -1,3 +1,5 @@
+//! The types that can be a rate limiter's key, and their hashes.
+
 use std::net::{IpAddr, Ipv4Addr};
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;

@@ -1,11 +1,16 @@
+//! A GCRA cell for each key, in a table of fixed size.
+//!
+//! The table is set-associative, like a CPU cache, and a key can be in either of two sets. A cell whose burst has refilled is equal to
+//! a new one, so a new key can take over its slot without granting an extra permit.
+
 use std::fmt;
 use std::time::Duration;
 
 use quorate_core::Time;
 
-use super::cell::{Asked, Cell};
+use super::cell::{Cell, CellContext};
 use super::key::LimiterKey;
-use super::terms::{Fresh, Newest, Terms};
+use super::quotas::{LatestGrant, OnQuotaChange, Quotas};
 use super::{Quota, RateLimiter};
 use crate::clock::tick::Reading;
 use crate::sync::{AtomicU64, Ordering};
@@ -40,12 +45,12 @@ use crate::{ConfigError, Rejected, RejectedBy};
 /// seven slots and does one compare-and-swap. Only a new key takes a short spin lock.
 #[doc(alias("rate limit", "KeyedRateLimiter"))]
 pub struct KeyedLimiter {
-    terms: Terms,
+    quotas: Quotas,
     seed: u64,
     sets: Box<[Set]>,
     full: KeysFull,
     /// The overflow limiter for [`KeysFull::ShareOne`].
-    others: RateLimiter,
+    overflow: RateLimiter,
 }
 
 /// How a [`KeyedLimiter`] handles a new key that finds no free slot.
@@ -66,15 +71,15 @@ pub enum KeysFull {
 #[repr(align(128))]
 #[derive(Default)]
 struct Set {
-    places: [Place; WAYS],
-    newest: Newest,
+    slots: [Slot; WAYS],
+    newest: LatestGrant,
     /// Held while reassigning a slot.
-    latch: Latch,
+    lock: SpinLock,
 }
 
 #[derive(Default)]
-struct Place {
-    /// The key's hash, [`NOBODY`] or [`CHANGING_HANDS`].
+struct Slot {
+    /// The key's hash, [`EMPTY`] or [`BEING_REASSIGNED`].
     hash: AtomicU64,
     cell: Cell,
 }
@@ -82,15 +87,15 @@ struct Place {
 /// Smaller under loom, to bound the state space.
 const WAYS: usize = if cfg!(quorate_loom) { 1 } else { 7 };
 /// Nominal keys per set, low enough that a key finds a slot in one of its two sets.
-const KEYS_A_SET: usize = if cfg!(quorate_loom) { 1 } else { 4 };
+const KEYS_PER_SET: usize = if cfg!(quorate_loom) { 1 } else { 4 };
 /// The first set is preferred while it has this many free slots, so most lookups scan one set.
-const ENOUGH: usize = WAYS.div_ceil(2);
+const FREE_SLOTS_ENOUGH: usize = WAYS.div_ceil(2);
 const KEYS_MAX: usize = 1 << 28;
-const NOBODY: u64 = 0;
-const CHANGING_HANDS: u64 = 1;
+const EMPTY: u64 = 0;
+const BEING_REASSIGNED: u64 = 1;
 
 /// The result of inserting a key.
-enum Settled {
+enum Inserted {
     /// The key got a slot and its permits.
     Granted,
     /// Another thread with the same key was faster.
@@ -106,13 +111,13 @@ impl KeyedLimiter {
     /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn new(quota: Quota, keys: usize, seed: u64) -> Result<Self, ConfigError> {
         ConfigError::first([("keys", keys.into(), "1 to 2^28", (1..=KEYS_MAX).contains(&keys))])?;
-        let sets = keys.div_ceil(KEYS_A_SET).max(2);
+        let sets = keys.div_ceil(KEYS_PER_SET).max(2);
         Ok(Self {
-            terms: Terms::new(quota, Fresh::StaysFresh),
+            quotas: Quotas::new(quota, OnQuotaChange::FullStaysFull),
             seed,
             sets: (0..sets).map(|_| Set::default()).collect(),
             full: KeysFull::Refuse,
-            others: RateLimiter::new(quota),
+            overflow: RateLimiter::new(quota),
         })
     }
 
@@ -123,7 +128,7 @@ impl KeyedLimiter {
     /// Those of [`check`](Self::check).
     #[inline]
     pub fn check_now<K: LimiterKey + ?Sized>(&self, key: &K) -> Result<(), Rejected> {
-        let Reading { now, lag } = self.terms.read_clock();
+        let Reading { now, lag } = self.quotas.read_clock();
         self.check(now, key).map_err(|rejected| {
             Rejected::new(rejected.reason, rejected.retry_after.map(|wait| wait + Duration::from_nanos(lag)))
         })
@@ -169,16 +174,18 @@ impl KeyedLimiter {
     ///
     /// Active keys keep their remaining permits, up to the new burst. Fully refilled keys get the new burst.
     pub fn change_quota(&self, now: Time, quota: Quota) {
-        let _held = self.terms.change(quota);
+        let _held = self.quotas.change(quota);
         for set in &self.sets {
-            set.places.iter().for_each(|place| place.cell.renew(self.asked(set, now)));
+            for slot in &set.slots {
+                slot.cell.convert_to_current_quota(self.context(set, now));
+            }
         }
-        self.others.change_quota(now, quota);
+        self.overflow.change_quota(now, quota);
     }
 
     /// Returns the per-key quota.
     pub fn quota(&self) -> Quota {
-        self.terms.quota()
+        self.quotas.quota()
     }
 
     /// The seed with which keys are hashed.
@@ -190,41 +197,41 @@ impl KeyedLimiter {
     /// A key's available permits and the time until its next, if it has a slot.
     #[cfg(feature = "http")]
     pub(crate) fn left_and_refill(&self, now: Time, hash: u64) -> Option<(u32, Duration)> {
-        let hash = hash.max(CHANGING_HANDS + 1);
-        let (set, place) = self.find(self.sets_of(hash), hash)?;
-        Some(place.cell.left_and_refill(self.asked(set, now)))
+        let hash = hash.max(BEING_REASSIGNED + 1);
+        let (set, slot) = self.find(self.sets_of(hash), hash)?;
+        Some(slot.cell.left_and_refill(self.context(set, now)))
     }
 
     pub(crate) fn check_hash(&self, now: Time, hash: u64, permits: u32) -> Result<(), Rejected> {
-        let hash = hash.max(CHANGING_HANDS + 1);
+        let hash = hash.max(BEING_REASSIGNED + 1);
         loop {
             let sets = self.sets_of(hash);
-            let Some((set, place)) = self.find(sets, hash) else {
-                match self.settle(sets, hash, now, permits)? {
-                    Settled::Granted => return Ok(()),
-                    Settled::Known => continue,
-                    Settled::Full => return self.without_place(now, permits),
+            let Some((set, slot)) = self.find(sets, hash) else {
+                match self.insert(sets, hash, now, permits)? {
+                    Inserted::Granted => return Ok(()),
+                    Inserted::Known => continue,
+                    Inserted::Full => return self.check_without_slot(now, permits),
                 }
             };
-            let asked = self.asked(set, now);
+            let context = self.context(set, now);
             let taken = match permits {
-                1 => place.cell.take_one(asked).map(drop),
-                _ => place.cell.take(asked, permits, Duration::ZERO).map(drop),
+                1 => slot.cell.take_one(context).map(drop),
+                _ => slot.cell.take(context, permits, Duration::ZERO).map(drop),
             };
             // The slot may have just been reassigned. The new key changes the hash before writing the cell, so
             // rechecking the hash detects that.
-            if place.hash.load(Ordering::Acquire) == hash {
+            if slot.hash.load(Ordering::Acquire) == hash {
                 return taken;
             }
             if taken.is_ok() {
-                place.cell.undo(&self.terms, permits);
+                slot.cell.undo(&self.quotas, permits);
             }
         }
     }
 
     /// Returns the number of keys whose burst has not fully refilled. This scans the whole table.
     pub fn keys_in_use(&self, now: Time) -> usize {
-        self.sets.iter().map(|set| WAYS - self.fresh(set, now)).sum()
+        self.sets.iter().map(|set| WAYS - self.count_evictable(set, now)).sum()
     }
 
     /// Returns the number of slots in the table.
@@ -233,20 +240,20 @@ impl KeyedLimiter {
     }
 
     #[cold]
-    fn without_place(&self, now: Time, permits: u32) -> Result<(), Rejected> {
+    fn check_without_slot(&self, now: Time, permits: u32) -> Result<(), Rejected> {
         match self.full {
             KeysFull::Refuse => Err(Rejected::new(RejectedBy::TooManyKeys, None)),
             KeysFull::Admit => Ok(()),
-            KeysFull::ShareOne => self.others.check_n(now, permits),
+            KeysFull::ShareOne => self.overflow.check_n(now, permits),
         }
     }
 
     #[inline]
-    fn asked<'a>(&'a self, set: &'a Set, now: Time) -> Asked<'a> {
-        Asked { terms: &self.terms, newest: &set.newest, now, lag: 0 }
+    fn context<'a>(&'a self, set: &'a Set, now: Time) -> CellContext<'a> {
+        CellContext { quotas: &self.quotas, newest: &set.newest, now, lag: 0 }
     }
 
-    /// The two sets in which the key may have its place.
+    /// The two sets in which the key may have its slot.
     #[inline]
     fn sets_of(&self, hash: u64) -> [usize; 2] {
         let sets = self.sets.len();
@@ -257,50 +264,51 @@ impl KeyedLimiter {
     }
 
     #[inline]
-    fn find(&self, sets: [usize; 2], hash: u64) -> Option<(&Set, &Place)> {
+    fn find(&self, sets: [usize; 2], hash: u64) -> Option<(&Set, &Slot)> {
         sets.into_iter().find_map(|set| {
             let set = &self.sets[set];
-            set.find(hash).map(|place| (set, place))
+            set.find(hash).map(|slot| (set, slot))
         })
     }
 
     /// The number of fully refilled, and therefore evictable, slots.
-    fn fresh(&self, set: &Set, now: Time) -> usize {
-        set.places.iter().filter(|place| place.cell.is_fresh(self.asked(set, now))).count()
+    fn count_evictable(&self, set: &Set, now: Time) -> usize {
+        set.slots.iter().filter(|slot| slot.cell.is_full(self.context(set, now))).count()
     }
 
     /// Inserts a key into an evictable slot and takes its permits.
     #[cold]
-    fn settle(&self, sets: [usize; 2], hash: u64, now: Time, permits: u32) -> Result<Settled, Rejected> {
-        if u64::from(permits) > self.terms.current().1.burst() {
+    fn insert(&self, sets: [usize; 2], hash: u64, now: Time, permits: u32) -> Result<Inserted, Rejected> {
+        if u64::from(permits) > self.quotas.current().1.burst() {
             return Err(Rejected::new(RejectedBy::AboveBurst, None));
         }
         let [first, second] = sets;
         // Lock both sets in index order, to avoid deadlock.
-        let _low = self.sets[first.min(second)].latch.hold();
-        let _high = self.sets[first.max(second)].latch.hold();
+        let _low = self.sets[first.min(second)].lock.acquire();
+        let _high = self.sets[first.max(second)].lock.acquire();
         if self.find(sets, hash).is_some() {
-            return Ok(Settled::Known);
+            return Ok(Inserted::Known);
         }
         let [first, second] = sets.map(|set| &self.sets[set]);
-        let is_first = self.fresh(first, now) >= self.fresh(second, now).min(ENOUGH);
+        let is_first =
+            self.count_evictable(first, now) >= self.count_evictable(second, now).min(FREE_SLOTS_ENOUGH);
         for set in if is_first { [first, second] } else { [second, first] } {
-            if set.places.iter().any(|place| self.hand_over(set, place, hash, now, permits)) {
-                return Ok(Settled::Granted);
+            if set.slots.iter().any(|slot| self.reassign(set, slot, hash, now, permits)) {
+                return Ok(Inserted::Granted);
             }
         }
-        Ok(Settled::Full)
+        Ok(Inserted::Full)
     }
 
-    /// Reassigns an evictable slot and takes the first permits. Requires the set's latch.
-    fn hand_over(&self, set: &Set, place: &Place, hash: u64, now: Time, permits: u32) -> bool {
-        if !place.cell.is_fresh(self.asked(set, now)) {
+    /// Reassigns an evictable slot and takes the first permits. Requires the set's lock.
+    fn reassign(&self, set: &Set, slot: &Slot, hash: u64, now: Time, permits: u32) -> bool {
+        if !slot.cell.is_full(self.context(set, now)) {
             return false;
         }
         // Hide the slot. Threads that already found it notice when they recheck the hash.
-        let before = place.hash.swap(CHANGING_HANDS, Ordering::AcqRel);
-        let taken = place.cell.take_if_fresh(self.asked(set, now), permits);
-        place.hash.store(if taken { hash } else { before }, Ordering::Release);
+        let before = slot.hash.swap(BEING_REASSIGNED, Ordering::AcqRel);
+        let taken = slot.cell.take_if_full(self.context(set, now), permits);
+        slot.hash.store(if taken { hash } else { before }, Ordering::Release);
         taken
     }
 }
@@ -308,37 +316,37 @@ impl KeyedLimiter {
 impl Set {
     /// Finds a hash. Scanning all slots is cheaper than a mispredicted early exit.
     #[inline]
-    fn find(&self, hash: u64) -> Option<&Place> {
+    fn find(&self, hash: u64) -> Option<&Slot> {
         let mut found = WAYS;
-        for (way, place) in self.places.iter().enumerate() {
-            found = if place.hash.load(Ordering::Acquire) == hash { way } else { found };
+        for (way, slot) in self.slots.iter().enumerate() {
+            found = if slot.hash.load(Ordering::Acquire) == hash { way } else { found };
         }
-        self.places.get(found)
+        self.slots.get(found)
     }
 }
 
 /// A spin lock for short critical sections.
 #[derive(Default)]
-struct Latch(AtomicU64);
+struct SpinLock(AtomicU64);
 
-impl Latch {
-    fn hold(&self) -> Held<'_> {
+impl SpinLock {
+    fn acquire(&self) -> SpinGuard<'_> {
         while self.0.compare_exchange(0, 1, Ordering::Acquire, Ordering::Relaxed).is_err() {
             crate::sync::relax();
         }
-        Held(&self.0)
+        SpinGuard(&self.0)
     }
 }
 
-struct Held<'a>(&'a AtomicU64);
+struct SpinGuard<'a>(&'a AtomicU64);
 
-impl Drop for Held<'_> {
+impl Drop for SpinGuard<'_> {
     fn drop(&mut self) {
         self.0.store(0, Ordering::Release);
     }
 }
 
-const _: () = assert!(NOBODY == 0, "a set begins with zeros");
+const _: () = assert!(EMPTY == 0, "a set begins with zeros");
 const _: () = assert!(cfg!(quorate_loom) || size_of::<Set>() == 128, "a set is two cache lines");
 
 impl fmt::Debug for KeyedLimiter {

@@ -1,3 +1,5 @@
+//! The sliding-window log: a ring with the times of the latest grants.
+
 use std::fmt;
 use std::time::Duration;
 

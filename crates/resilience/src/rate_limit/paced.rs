@@ -1,3 +1,5 @@
+//! A pipeline stage that delays calls until the rate limiter's permits are due.
+
 mod queue;
 
 use std::sync::Arc;
@@ -56,7 +58,9 @@ impl PacedLimiter {
             queue.admit(now, &mut woken);
             result
         });
-        woken.into_iter().for_each(Waker::wake);
+        for waker in woken {
+            waker.wake();
+        }
         result
     }
 }

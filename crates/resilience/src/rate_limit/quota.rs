@@ -1,3 +1,5 @@
+//! A rate and a burst, and the fraction that represents the interval between two permits.
+
 use std::fmt;
 use std::time::Duration;
 
@@ -22,9 +24,9 @@ pub struct Quota {
 /// limiter that was idle for half of that or longer may refuse its first check, once.
 const TICKS_MAX: u64 = 1 << 12;
 /// Target relative error of the interval, as a reciprocal.
-const NEAR_ENOUGH: u128 = 1_000_000_000;
+const INVERSE_ERROR_GOAL: u128 = 1_000_000_000;
 /// Maximum relative error of the interval, as a reciprocal.
-const FAR_OFF: u128 = 1_000;
+const INVERSE_ERROR_MAX: u128 = 1_000;
 
 impl Quota {
     /// Creates a quota of `permits` per period `per`, with bursts of up to `burst`.
@@ -54,7 +56,7 @@ impl Quota {
         let (interval, ticks) = fraction(nanos, u64::from(permits));
         let exact = u128::from(nanos) * u128::from(ticks);
         let kept = u128::from(interval) * u128::from(permits);
-        let near = exact.abs_diff(kept) * FAR_OFF <= exact;
+        let near = exact.abs_diff(kept) * INVERSE_ERROR_MAX <= exact;
         ConfigError::first([(
             "permits",
             permits.into(),
@@ -114,7 +116,7 @@ fn fraction(numerator: u64, denominator: u64) -> (u64, u64) {
         last = next;
         (left, right) = (right, left % right);
         let off = (last.0 * u128::from(denominator)).abs_diff(last.1 * u128::from(numerator));
-        if off * NEAR_ENOUGH <= u128::from(numerator) * last.1 && last.0 > 0 {
+        if off * INVERSE_ERROR_GOAL <= u128::from(numerator) * last.1 && last.0 > 0 {
             break;
         }
     }

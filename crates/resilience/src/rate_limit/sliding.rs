@@ -1,3 +1,5 @@
+//! The sliding-window counter: the count of the current window, plus a weighted part of the previous one.
+
 use std::fmt;
 use std::time::Duration;
 
@@ -58,9 +60,9 @@ const APART_WINDOWS: u64 = 8;
 
 /// What a [`SlidingCounter`] counts at a moment: the window's number, the counts, and how much of the window is over.
 #[derive(Clone, Copy)]
-struct Seen {
+struct Windows {
     number: u64,
-    before: u64,
+    previous: u64,
     current: u64,
     elapsed: u64,
 }
@@ -109,11 +111,13 @@ impl SlidingCounter {
         }
         let mut word = self.word.load(Ordering::Relaxed);
         loop {
-            let seen = self.look(word, now);
-            if self.weighed(seen) + u128::from(wanted) * u128::from(self.window) > self.whole() {
-                return Err(Rejected::new(RejectedBy::RateLimited, Some(self.wait(seen, wanted))));
+            let windows = self.windows_at(word, now);
+            if self.weighted_count(windows) + u128::from(wanted) * u128::from(self.window)
+                > self.weighted_limit()
+            {
+                return Err(Rejected::new(RejectedBy::RateLimited, Some(self.wait(windows, wanted))));
             }
-            let next = pack(Seen { current: seen.current + wanted, ..seen });
+            let next = pack(Windows { current: windows.current + wanted, ..windows });
             match self.word.compare_exchange_weak(word, next, Ordering::Relaxed, Ordering::Relaxed) {
                 Ok(_) => return Ok(()),
                 Err(other) => word = other,
@@ -123,14 +127,15 @@ impl SlidingCounter {
 
     /// Returns the number of permits available now.
     pub fn remaining(&self, now: Time) -> u32 {
-        let seen = self.look(self.word.load(Ordering::Relaxed), now);
-        let left = self.whole().saturating_sub(self.weighed(seen)) / u128::from(self.window);
+        let windows = self.windows_at(self.word.load(Ordering::Relaxed), now);
+        let left =
+            self.weighted_limit().saturating_sub(self.weighted_count(windows)) / u128::from(self.window);
         u32::try_from(left).unwrap_or(u32::MAX)
     }
 
-    fn look(&self, word: u64, now: Time) -> Seen {
+    fn windows_at(&self, word: u64, now: Time) -> Windows {
         let number = word >> (2 * COUNT_BITS);
-        let before = word >> COUNT_BITS & COUNT_MASK;
+        let previous = word >> COUNT_BITS & COUNT_MASK;
         let current = word & COUNT_MASK;
         let gone_back = self.gone_back.so_far();
         let now = now.as_nanos().wrapping_add(gone_back);
@@ -138,15 +143,15 @@ impl SlidingCounter {
         let elapsed = now % self.window;
         let ahead = at.wrapping_sub(number) & NUMBER_MASK;
         match ahead {
-            0 => Seen { number, before, current, elapsed },
-            1 => Seen { number: at & NUMBER_MASK, before: current, current: 0, elapsed },
+            0 => Windows { number, previous, current, elapsed },
+            1 => Windows { number: at & NUMBER_MASK, previous: current, current: 0, elapsed },
             // All that was counted is long gone; a word of zero is one that was never written.
             _ if ahead < HALF || word == 0 => {
-                Seen { number: at & NUMBER_MASK, before: 0, current: 0, elapsed }
+                Windows { number: at & NUMBER_MASK, previous: 0, current: 0, elapsed }
             }
             _ => {
                 self.go_back((NUMBER_MASK + 1 - ahead).saturating_mul(self.window) - elapsed, gone_back);
-                Seen { number, before, current, elapsed: 0 }
+                Windows { number, previous, current, elapsed: 0 }
             }
         }
     }
@@ -161,32 +166,32 @@ impl SlidingCounter {
     }
 
     /// The weighed count, times the window.
-    fn weighed(&self, seen: Seen) -> u128 {
-        u128::from(seen.before) * u128::from(self.window - seen.elapsed)
-            + u128::from(seen.current) * u128::from(self.window)
+    fn weighted_count(&self, windows: Windows) -> u128 {
+        u128::from(windows.previous) * u128::from(self.window - windows.elapsed)
+            + u128::from(windows.current) * u128::from(self.window)
     }
 
-    fn whole(&self) -> u128 {
+    fn weighted_limit(&self) -> u128 {
         u128::from(self.limit) * u128::from(self.window)
     }
 
     /// How long until `wanted` fit.
-    fn wait(&self, seen: Seen, wanted: u64) -> Duration {
+    fn wait(&self, windows: Windows, wanted: u64) -> Duration {
         // The earliest moment within a window at which `count` of the window before leaves room for `room`.
         let from = |count: u64, room: u64| match room {
             room if room >= count => 0,
             room => self.window - (u128::from(room) * u128::from(self.window) / u128::from(count)) as u64,
         };
-        let wait = match (self.limit - wanted).checked_sub(seen.current) {
-            Some(room) => from(seen.before, room).saturating_sub(seen.elapsed),
-            None => self.window - seen.elapsed + from(seen.current, self.limit - wanted),
+        let wait = match (self.limit - wanted).checked_sub(windows.current) {
+            Some(room) => from(windows.previous, room).saturating_sub(windows.elapsed),
+            None => self.window - windows.elapsed + from(windows.current, self.limit - wanted),
         };
         Duration::from_nanos(wait.max(1))
     }
 }
 
-fn pack(seen: Seen) -> u64 {
-    seen.number << (2 * COUNT_BITS) | seen.before << COUNT_BITS | seen.current
+fn pack(windows: Windows) -> u64 {
+    windows.number << (2 * COUNT_BITS) | windows.previous << COUNT_BITS | windows.current
 }
 
 pub(super) fn in_range(window: Duration) -> bool {

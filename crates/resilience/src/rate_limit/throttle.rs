@@ -1,4 +1,4 @@
-//! Throttling.
+//! A rate limiter behind a fair queue, as a sans-IO state machine.
 
 mod shared;
 

@@ -55,8 +55,10 @@ fn parse_date(date: &str, now: Duration) -> Option<Duration> {
         [weekday, month, day, time, year] if is_weekday(weekday, "") => (day, month, number(year, 4)?, time),
         _ => return None,
     };
-    let (time, leap) =
-        time.strip_suffix(":60").map_or((time.to_owned(), 0), |minute| (format!("{minute}:59"), 1));
+    let (time, leap) = match time.strip_suffix(":60") {
+        Some(minute) => (format!("{minute}:59"), 1),
+        None => (time.to_owned(), 0),
+    };
     // The calendar repeats every 400 years, so an early date is valid if it is valid 2,000 years later.
     let checked_year = if year < 1970 { year + 2000 } else { year };
     let parse = |weekday: &&str| {
@@ -67,7 +69,10 @@ fn parse_date(date: &str, now: Duration) -> Option<Duration> {
 }
 
 fn number(digits: &str, len: usize) -> Option<u64> {
-    digits.parse().ok().filter(|_| digits.len() == len && !digits.starts_with('+'))
+    if digits.len() != len || digits.starts_with('+') {
+        return None;
+    }
+    digits.parse().ok()
 }
 
 /// A two-digit year that seems more than 50 years ahead is in the past (RFC 9110, section 5.6.7).

@@ -45,8 +45,8 @@ use crate::{ConfigError, Quota, RateLimiter, clock};
 #[doc(alias("retry budget", "retry storm"))]
 pub struct RetryBudget {
     /// Millionths of a retry that a deposit pays for.
-    worth: u64,
-    /// Nanoseconds.
+    credit_per_deposit: u64,
+    /// The length of a slice of the span, in nanoseconds.
     slice: u64,
     /// All deposits ever, wrapping.
     deposits: AtomicU64,
@@ -65,11 +65,12 @@ pub struct RetryBudget {
 const SLICES: u64 = if cfg!(quorate_loom) { 2 } else { 16 };
 const STARTS: usize = 2 * SLICES as usize;
 /// The slice number at time zero, offset so that earlier, empty slices exist.
-const FIRST: u64 = STARTS as u64 - 1;
-const RETRY: u64 = 1_000_000;
-const LOW: u64 = 0xffff_ffff;
+const FIRST_SLICE: u64 = STARTS as u64 - 1;
+/// Credit is counted in millionths of a retry.
+const RETRY_COST: u64 = 1_000_000;
+const LOW_HALF: u64 = 0xffff_ffff;
 /// After skipping more slices than this, the 32-bit tags cannot be ordered.
-const FAR: u64 = 1 << 30;
+const ORDERED_SLICES_MAX: u64 = 1 << 30;
 
 /// Configuration for a [`RetryBudget`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -119,17 +120,17 @@ impl RetryBudget {
     pub fn new(config: BudgetConfig) -> Result<Self, ConfigError> {
         config.check()?;
         let span = clock::nanos(config.span);
-        let at_once = u64::from(config.reserve_per_second) * span / 1_000_000_000;
-        let reserve = match u32::try_from(at_once) {
+        let reserve_burst = u64::from(config.reserve_per_second) * span / 1_000_000_000;
+        let reserve = match u32::try_from(reserve_burst) {
             Ok(burst @ 1..) => Some(RateLimiter::new(Quota::per_second(config.reserve_per_second, burst)?)),
             _ => None,
         };
         Ok(Self {
-            worth: u64::from(config.percent) * RETRY / 100,
+            credit_per_deposit: u64::from(config.percent) * RETRY_COST / 100,
             slice: span / SLICES,
             deposits: AtomicU64::new(0),
             charged: AtomicU64::new(0),
-            latest: AtomicU64::new(FIRST),
+            latest: AtomicU64::new(FIRST_SLICE),
             gone_back: GoneBack::default(),
             starts: std::array::from_fn(|slice| AtomicU64::new((slice as u64) << 32)),
             reserve,
@@ -148,12 +149,12 @@ impl RetryBudget {
         let start = self.window_start(now);
         let mut charged = self.charged.load(Ordering::Acquire);
         loop {
-            let (paid, covered) = self.covered(start, charged);
-            if covered < RETRY {
+            let (credited, available) = self.available(start, charged);
+            if available < RETRY_COST {
                 return self.reserve.as_ref().is_some_and(|reserve| reserve.check(now).is_ok());
             }
             // What expired unused is charged too: the oldest deposits are used first.
-            let after = paid.wrapping_sub(covered).wrapping_add(RETRY);
+            let after = credited.wrapping_sub(available).wrapping_add(RETRY_COST);
             match self.charged.compare_exchange_weak(charged, after, Ordering::AcqRel, Ordering::Acquire) {
                 Ok(_) => return true,
                 Err(seen) => charged = seen,
@@ -164,20 +165,20 @@ impl RetryBudget {
     /// Returns the number of retries available, including the reserve.
     pub fn balance(&self, now: Time) -> u64 {
         let start = self.window_start(now);
-        let (_, covered) = self.covered(start, self.charged.load(Ordering::Acquire));
+        let (_, available) = self.available(start, self.charged.load(Ordering::Acquire));
         let reserve = self.reserve.as_ref().map_or(0, |reserve| u64::from(reserve.remaining(now)));
-        covered / RETRY + reserve
+        available / RETRY_COST + reserve
     }
 
     /// Returns the total credit, and the part that is neither charged nor expired.
-    fn covered(&self, start: u64, charged: u64) -> (u64, u64) {
+    fn available(&self, start: u64, charged: u64) -> (u64, u64) {
         let deposits = self.deposits.load(Ordering::Acquire);
-        let paid = deposits.wrapping_mul(self.worth);
+        let credited = deposits.wrapping_mul(self.credit_per_deposit);
         // Deposits in the window are counted modulo 2^32.
-        let live = (deposits.wrapping_sub(start) & LOW).saturating_mul(self.worth);
+        let live = (deposits.wrapping_sub(start) & LOW_HALF).saturating_mul(self.credit_per_deposit);
         // Another thread may have charged deposits that this one hasn't seen: then nothing is left.
-        let unspent = paid.wrapping_sub(charged);
-        (paid, if unspent > i64::MAX as u64 { 0 } else { unspent.min(live) })
+        let unspent = credited.wrapping_sub(charged);
+        (credited, if unspent > i64::MAX as u64 { 0 } else { unspent.min(live) })
     }
 
     /// The deposits at the start of the window that ends now.
@@ -186,13 +187,13 @@ impl RetryBudget {
         loop {
             let first = slice - (SLICES - 1);
             let seen = self.starts[first as usize % STARTS].load(Ordering::Acquire);
-            let newer = (seen >> 32).wrapping_sub(first) & LOW;
+            let newer = (seen >> 32).wrapping_sub(first) & LOW_HALF;
             if newer == 0 {
-                return seen & LOW;
+                return seen & LOW_HALF;
             }
-            if newer > LOW / 2 {
+            if newer > LOW_HALF / 2 {
                 // Threads raced after years of idleness and one stored an older start: treat the balance as zero.
-                return self.deposits.load(Ordering::Acquire) & LOW;
+                return self.deposits.load(Ordering::Acquire) & LOW_HALF;
             }
             // Another thread is about to publish a later slice.
             slice = self.begin(slice.max(first + newer), self.latest.load(Ordering::Acquire));
@@ -202,12 +203,12 @@ impl RetryBudget {
     /// The current slice. The tolerance for clock steps is one span.
     fn advance(&self, now: Time) -> u64 {
         let latest = self.latest.load(Ordering::Acquire);
-        let begun = (latest - FIRST).wrapping_mul(self.slice);
+        let begun = (latest - FIRST_SLICE).wrapping_mul(self.slice);
         if self.gone_back.moment(now).wrapping_sub(begun) < self.slice {
             return latest;
         }
         let apart = (self.slice * SLICES).max(APART_NANOS);
-        let slice = self.gone_back.go_on(now, begun, apart) / self.slice + FIRST;
+        let slice = self.gone_back.go_on(now, begun, apart) / self.slice + FIRST_SLICE;
         if slice <= latest { latest } else { self.begin(slice, latest) }
     }
 
@@ -215,15 +216,15 @@ impl RetryBudget {
     /// threads that see the slice can rely on its start. The first writer wins a race.
     #[cold]
     fn begin(&self, slice: u64, latest: u64) -> u64 {
-        let deposits = self.deposits.load(Ordering::Acquire) & LOW;
+        let deposits = self.deposits.load(Ordering::Acquire) & LOW_HALF;
         let skipped = slice.saturating_sub(latest);
-        for slice in slice - skipped.min(FIRST)..=slice {
+        for slice in slice - skipped.min(FIRST_SLICE)..=slice {
             let start = &self.starts[slice as usize % STARTS];
-            let noted = (slice & LOW) << 32 | deposits;
+            let noted = (slice & LOW_HALF) << 32 | deposits;
             let mut seen = start.load(Ordering::Acquire);
             // Stop at a tag that is equal or newer, in wrapping order.
-            while skipped > FAR && seen >> 32 != slice & LOW
-                || (seen >> 32).wrapping_sub(slice) & LOW > LOW / 2
+            while skipped > ORDERED_SLICES_MAX && seen >> 32 != slice & LOW_HALF
+                || (seen >> 32).wrapping_sub(slice) & LOW_HALF > LOW_HALF / 2
             {
                 match start.compare_exchange_weak(seen, noted, Ordering::AcqRel, Ordering::Acquire) {
                     Ok(_) => break,
@@ -232,21 +233,21 @@ impl RetryBudget {
             }
         }
         let slice = slice.max(self.latest.fetch_max(slice, Ordering::AcqRel));
-        self.write_off(slice);
+        self.charge_expired(slice);
         slice
     }
 
     /// Charges what has expired by the start of `slice`, so that what is charged never falls far behind.
-    fn write_off(&self, slice: u64) {
+    fn charge_expired(&self, slice: u64) {
         let first = slice - (SLICES - 1);
         let seen = self.starts[first as usize % STARTS].load(Ordering::Acquire);
-        if seen >> 32 != first & LOW {
+        if seen >> 32 != first & LOW_HALF {
             return;
         }
         let mut charged = self.charged.load(Ordering::Acquire);
         loop {
-            let (paid, covered) = self.covered(seen & LOW, charged);
-            let expired = paid.wrapping_sub(covered);
+            let (credited, available) = self.available(seen & LOW_HALF, charged);
+            let expired = credited.wrapping_sub(available);
             let behind = expired.wrapping_sub(charged);
             if behind == 0 || behind > i64::MAX as u64 {
                 return;

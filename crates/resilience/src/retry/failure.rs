@@ -1,3 +1,5 @@
+//! What a retry policy needs to know about a failed attempt.
+
 use std::time::Duration;
 
 use quorate_core::Outcome;
@@ -11,12 +13,12 @@ pub struct Failure {
     is_timeout: bool,
     is_for_load: bool,
     /// The hint, split from its duration to keep errors a third smaller than with `Option<Hint>`.
-    told: Told,
-    pause: Duration,
+    hint_kind: HintKind,
+    hint_delay: Duration,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Told {
+enum HintKind {
     Nothing,
     After,
     Exactly,
@@ -67,13 +69,18 @@ impl Hint {
 impl Failure {
     /// Creates a transient failure, which a retry may fix.
     pub const fn new(outcome: Outcome) -> Self {
-        Self::by(Cause::Transient, outcome)
+        Self::with_cause(Cause::Transient, outcome)
     }
 
-    const fn by(cause: Cause, outcome: Outcome) -> Self {
-        let told = Told::Nothing;
-        let pause = Duration::ZERO;
-        Self { outcome, cause, is_timeout: false, is_for_load: false, told, pause }
+    const fn with_cause(cause: Cause, outcome: Outcome) -> Self {
+        Self {
+            outcome,
+            cause,
+            is_timeout: false,
+            is_for_load: false,
+            hint_kind: HintKind::Nothing,
+            hint_delay: Duration::ZERO,
+        }
     }
 
     /// Creates a server failure that a retry cannot fix.
@@ -81,12 +88,12 @@ impl Failure {
     /// Circuit breakers still count it. For client errors, such as an invalid argument or a missing permission, use
     /// [`Verdict::Neither`](crate::Verdict::Neither).
     pub const fn permanent(outcome: Outcome) -> Self {
-        Self::by(Cause::Permanent, outcome)
+        Self::with_cause(Cause::Permanent, outcome)
     }
 
     /// Creates a failure for a rejection by a local policy, before anything was sent.
     pub const fn own_rejection(rejected: &crate::Rejected) -> Self {
-        let failure = Self::by(Cause::OwnRejection, Outcome::NotDone);
+        let failure = Self::with_cause(Cause::OwnRejection, Outcome::NotDone);
         match rejected.retry_after {
             Some(after) => failure.with_hint(Hint::After(after)),
             None => failure,
@@ -96,11 +103,11 @@ impl Failure {
     /// Creates a timeout, whose outcome is unknown. A [`TokenBudget`](crate::TokenBudget) charges `timeout_cost` to
     /// retry it.
     pub const fn timeout() -> Self {
-        Self::new(Outcome::Unknown).for_want_of_time()
+        Self::new(Outcome::Unknown).marked_as_timeout()
     }
 
     /// Marks the failure as a timeout.
-    pub(crate) const fn for_want_of_time(mut self) -> Self {
+    pub(crate) const fn marked_as_timeout(mut self) -> Self {
         self.is_timeout = true;
         self
     }
@@ -152,16 +159,16 @@ impl Failure {
     }
 
     /// Whether it costs a token under gRPC proposal A6: retryable failures and do-not-retry pushback do.
-    pub(crate) const fn is_to_be_throttled(&self) -> bool {
+    pub(crate) const fn costs_throttle_token(&self) -> bool {
         match self.cause {
             Cause::Transient => !matches!(self.outcome, Outcome::Done),
-            Cause::Permanent => matches!(self.told, Told::Stop),
+            Cause::Permanent => matches!(self.hint_kind, HintKind::Stop),
             Cause::OwnRejection => false,
         }
     }
 
     /// Adjusts the failure for a call whose earlier attempt may have taken effect.
-    pub(crate) const fn of_call_maybe_done(mut self) -> Self {
+    pub(crate) const fn after_unknown_outcome(mut self) -> Self {
         if matches!(self.outcome, Outcome::NotDone) {
             self.outcome = Outcome::Unknown;
         }
@@ -173,11 +180,11 @@ impl Failure {
 
     /// Returns the retry hint, if any.
     pub const fn hint(&self) -> Option<Hint> {
-        match self.told {
-            Told::Nothing => None,
-            Told::After => Some(Hint::After(self.pause)),
-            Told::Exactly => Some(Hint::Exactly(self.pause)),
-            Told::Stop => Some(Hint::Stop),
+        match self.hint_kind {
+            HintKind::Nothing => None,
+            HintKind::After => Some(Hint::After(self.hint_delay)),
+            HintKind::Exactly => Some(Hint::Exactly(self.hint_delay)),
+            HintKind::Stop => Some(Hint::Stop),
         }
     }
 
@@ -189,10 +196,10 @@ impl Failure {
     /// Attaches the server's retry hint.
     #[must_use]
     pub const fn with_hint(mut self, hint: Hint) -> Self {
-        (self.told, self.pause) = match hint {
-            Hint::After(pause) => (Told::After, pause),
-            Hint::Exactly(pause) => (Told::Exactly, pause),
-            Hint::Stop => (Told::Stop, Duration::ZERO),
+        (self.hint_kind, self.hint_delay) = match hint {
+            Hint::After(hint_delay) => (HintKind::After, hint_delay),
+            Hint::Exactly(hint_delay) => (HintKind::Exactly, hint_delay),
+            Hint::Stop => (HintKind::Stop, Duration::ZERO),
         };
         self
     }

@@ -1,3 +1,5 @@
+//! The choice of a backoff strategy.
+
 use std::time::Duration;
 
 use quorate_core::{Backoff, Rng};
@@ -24,7 +26,7 @@ pub enum Pauses {
 
 impl Pauses {
     /// Whether delays have jitter.
-    pub(super) fn are_by_chance(self, config: &RetryConfig) -> bool {
+    pub(super) fn has_jitter(self, config: &RetryConfig) -> bool {
         match self {
             Self::Doubling => config.jitter != quorate_core::Jitter::None,
             Self::Constant(spread) | Self::Linear(spread) => spread > Rate::ZERO,
@@ -32,7 +34,7 @@ impl Pauses {
         }
     }
 
-    /// The least that the first pause can be.
+    /// The shortest possible first delay.
     pub(crate) fn least(self, config: &RetryConfig) -> Duration {
         use quorate_core::Jitter;
         match self {
@@ -49,15 +51,15 @@ impl Pauses {
     }
 }
 
-/// The pauses of one call.
+/// One call's position in its backoff.
 #[derive(Clone, Debug)]
-pub(super) enum Pausing {
+pub(super) enum BackoffState {
     Doubling(Backoff),
     Spread { next: Duration, step: Duration, spread: Rate, longest: Duration, rng: Rng },
     Smooth(SmoothBackoff),
 }
 
-impl Pausing {
+impl BackoffState {
     pub(super) fn new(pauses: Pauses, config: &RetryConfig, rng: Rng) -> Self {
         let first = config.first_pause;
         let longest = config.longest_pause;

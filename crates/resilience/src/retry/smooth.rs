@@ -1,3 +1,5 @@
+//! Delays with jitter, other than those of [`Backoff`](quorate_core::Backoff).
+
 use std::time::Duration;
 
 use quorate_core::Rng;
@@ -23,7 +25,7 @@ pub struct SmoothBackoff {
     median: f64,
     longest: Duration,
     attempt: u32,
-    before: f64,
+    previous_height: f64,
     rng: Rng,
 }
 
@@ -35,7 +37,7 @@ const ATTEMPTS_MAX: u32 = 1_000;
 impl SmoothBackoff {
     /// Creates a backoff whose first delay has a median of about `median`. Delays are capped at `longest`.
     pub fn new(median: Duration, longest: Duration, rng: Rng) -> Self {
-        Self { median: median.as_secs_f64(), longest, attempt: 0, before: 0.0, rng }
+        Self { median: median.as_secs_f64(), longest, attempt: 0, previous_height: 0.0, rng }
     }
 
     /// Returns the delay before the next attempt and advances the backoff.
@@ -51,8 +53,8 @@ impl SmoothBackoff {
         let at = f64::from(self.attempt) + share;
         self.attempt = (self.attempt + 1).min(ATTEMPTS_MAX);
         let height = libm::exp2(at) * libm::tanh(libm::sqrt(4.0 * at));
-        let grown = (height - self.before).max(0.0) * SCALE * self.median;
-        self.before = height;
+        let grown = (height - self.previous_height).max(0.0) * SCALE * self.median;
+        self.previous_height = height;
         if self.attempt == ATTEMPTS_MAX || grown >= self.longest.as_secs_f64() {
             return self.longest;
         }

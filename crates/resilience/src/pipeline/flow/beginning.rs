@@ -134,7 +134,7 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         let now = self.now();
         let (_, rejected) = too_late();
         self.leave_racer(None, now, Ended::NotStarted);
-        let failure = Failure::own_rejection(&rejected).for_want_of_time();
+        let failure = Failure::own_rejection(&rejected).marked_as_timeout();
         self.failed_attempt(Tried::Refused("inner service", rejected), failure, [Ended::NotStarted; 3])
     }
 

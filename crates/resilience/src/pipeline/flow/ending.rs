@@ -180,7 +180,7 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         }
         self.call.leave(&self.plan.levels[CALL], now, ended);
         self.state = State::Finished;
-        let failure = if self.unknown { failure.of_call_maybe_done() } else { failure };
+        let failure = if self.unknown { failure.after_unknown_outcome() } else { failure };
         let attempts = self.retry.made;
         let outcome = failure.outcome();
         let kind = match tried {

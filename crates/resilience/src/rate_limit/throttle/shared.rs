@@ -1,3 +1,5 @@
+//! A [`Throttle`] that tasks share. One of the waiting calls holds the timer, so it needs no task of its own.
+
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
@@ -61,7 +63,7 @@ struct Shared {
 }
 
 /// The result of polling a waiter.
-enum Looked {
+enum Polled {
     Answer(Result<(), Rejected>),
     /// Pending; poll again at this time.
     Until(Time),
@@ -102,7 +104,7 @@ impl<C: Timer> SharedThrottle<C> {
         Admit {
             sleep: None,
             sleep_until: Time::MAX,
-            place: Place { throttle: self.clone(), at: None },
+            place: Waiter { throttle: self.clone(), at: None },
             tenant,
             cost,
             deadline,
@@ -117,7 +119,9 @@ impl<C: Timer> SharedThrottle<C> {
             shared.throttle.change_quota(now, quota);
             shared.wake_driver()
         };
-        woken.into_iter().for_each(Waker::wake);
+        if let Some(waker) = woken {
+            waker.wake();
+        }
     }
 
     /// Returns the number of queued calls.
@@ -177,13 +181,13 @@ impl Shared {
 }
 
 /// Polling interval for waiters that do not hold the release timer.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 impl<C> SharedThrottle<C> {
     /// Polls a queue slot. A waiter without a waker cannot take the release timer.
-    fn look_from(&self, at: u32, now: Time, waker: Option<Waker>) -> Looked {
-        let (looked, woken, old) = {
-            let mut shared = self.released(now);
+    fn poll_waiter(&self, at: u32, now: Time, waker: Option<Waker>) -> Polled {
+        let (polled, woken, old) = {
+            let mut shared = self.lock_and_release_due(now);
             let answer = shared.turns.answer(at);
             let old = match (answer, waker) {
                 (Some(_), _) => shared.turns.end(at),
@@ -199,17 +203,19 @@ impl<C> SharedThrottle<C> {
                 shared.armed = due;
                 (due, None)
             } else {
-                (now + LOOK_EVERY, shared.wake_driver())
+                (now + POLL_INTERVAL, shared.wake_driver())
             };
-            (answer.map_or(Looked::Until(until), Looked::Answer), woken, old)
+            (answer.map_or(Polled::Until(until), Polled::Answer), woken, old)
         };
         drop(old);
-        woken.into_iter().for_each(Waker::wake);
-        looked
+        if let Some(waker) = woken {
+            waker.wake();
+        }
+        polled
     }
 
     /// Releases all due calls and returns the lock guard.
-    fn released(&self, now: Time) -> MutexGuard<'_, Shared> {
+    fn lock_and_release_due(&self, now: Time) -> MutexGuard<'_, Shared> {
         loop {
             let mut shared = hold(&self.shared);
             let Some(waker) = shared.release(now) else { return shared };
@@ -219,7 +225,7 @@ impl<C> SharedThrottle<C> {
     }
 
     /// Cancels a waiter.
-    fn vacate(&self, at: u32) {
+    fn cancel_waiter(&self, at: u32) {
         let (woken, old) = {
             let mut shared = hold(&self.shared);
             if shared.turns.answer(at).is_none() {
@@ -230,7 +236,9 @@ impl<C> SharedThrottle<C> {
             (shared.wake_driver(), old)
         };
         drop(old);
-        woken.into_iter().for_each(Waker::wake);
+        if let Some(waker) = woken {
+            waker.wake();
+        }
     }
 }
 
@@ -245,7 +253,7 @@ impl<C: Timer> Gate for SharedThrottle<C> {
         match self.line_up(now, caller, Time::MAX)? {
             Turn::Come(pass) => Ok(pass),
             Turn::Waits { ticket, .. } => {
-                self.vacate(ticket as u32);
+                self.cancel_waiter(ticket as u32);
                 Err(Rejected::new(RejectedBy::RateLimited, None))
             }
         }
@@ -257,17 +265,17 @@ impl<C: Timer> Gate for SharedThrottle<C> {
 
     fn line_up(&self, now: Time, caller: &Caller, deadline: Time) -> Result<Turn, Rejected> {
         let at = hold(&self.shared).begin(now, (caller.tenant, 1), 1, deadline)?;
-        turn(at, self.look_from(at, now, None))
+        turn(at, self.poll_waiter(at, now, None))
     }
 
     fn look(&self, ticket: u64, now: Time, context: &mut Context<'_>) -> Result<Turn, Rejected> {
         // The ticket was widened from this type, so the cast is lossless.
         let at = ticket as u32;
-        turn(at, self.look_from(at, now, Some(context.waker().clone())))
+        turn(at, self.poll_waiter(at, now, Some(context.waker().clone())))
     }
 
     fn step_out(&self, ticket: u64, _now: Time) {
-        self.vacate(ticket as u32);
+        self.cancel_waiter(ticket as u32);
     }
 
     fn leave(&self, _ticket: u64, _began: Time, _now: Time, _ended: Ended) {}
@@ -277,10 +285,10 @@ impl<C: Timer> Gate for SharedThrottle<C> {
     }
 }
 
-fn turn(at: u32, looked: Looked) -> Result<Turn, Rejected> {
-    match looked {
-        Looked::Answer(answer) => answer.map(|()| Turn::Come(Pass::default())),
-        Looked::Until(look_at) => Ok(Turn::Waits { ticket: at.into(), look_at }),
+fn turn(at: u32, polled: Polled) -> Result<Turn, Rejected> {
+    match polled {
+        Polled::Answer(answer) => answer.map(|()| Turn::Come(Pass::default())),
+        Polled::Until(look_at) => Ok(Turn::Waits { ticket: at.into(), look_at }),
     }
 }
 
@@ -295,7 +303,7 @@ pin_project! {
         #[pin]
         sleep: Option<C::Sleep>,
         sleep_until: Time,
-        place: Place<C>,
+        place: Waiter<C>,
         tenant: (u64, u32),
         cost: u32,
         deadline: Deadline,
@@ -303,7 +311,7 @@ pin_project! {
 }
 
 /// A place in the queue, which is left when this is dropped.
-struct Place<C> {
+struct Waiter<C> {
     throttle: Arc<SharedThrottle<C>>,
     at: Option<u32>,
 }
@@ -328,12 +336,12 @@ impl<C: Timer> Future for Admit<C> {
                 }
             };
             // Clone and drop wakers outside the lock, because they run user code.
-            let until = match throttle.look_from(at, now, Some(cx.waker().clone())) {
-                Looked::Answer(answer) => {
+            let until = match throttle.poll_waiter(at, now, Some(cx.waker().clone())) {
+                Polled::Answer(answer) => {
                     this.place.at = None;
                     return Poll::Ready(answer);
                 }
-                Looked::Until(until) => until,
+                Polled::Until(until) => until,
             };
             if this.sleep.is_none() || *this.sleep_until != until {
                 this.sleep.set(Some(throttle.clock.sleep(until.since(now))));
@@ -347,10 +355,10 @@ impl<C: Timer> Future for Admit<C> {
     }
 }
 
-impl<C> Drop for Place<C> {
+impl<C> Drop for Waiter<C> {
     fn drop(&mut self) {
         if let Some(at) = self.at {
-            self.throttle.vacate(at);
+            self.throttle.cancel_waiter(at);
         }
     }
 }

@@ -1,3 +1,5 @@
+//! One interface for the three kinds of retry budget.
+
 use std::fmt;
 use std::sync::Arc;
 
@@ -51,7 +53,7 @@ impl Budget {
     /// Records a failed attempt or hedge.
     pub fn attempt_failed(&self, failure: &Failure) {
         match self {
-            Self::Throttle(budget) if failure.is_to_be_throttled() => budget.failure(),
+            Self::Throttle(budget) if failure.costs_throttle_token() => budget.failure(),
             Self::Share(_) | Self::Throttle(_) | Self::Tokens(_) => {}
         }
     }

@@ -27,7 +27,7 @@ use crate::sync::{AtomicU32, Ordering};
 /// 12 bytes and one compare-and-swap per update. A success on a full budget writes nothing.
 #[doc(alias("retry throttling"))]
 pub struct ThrottleBudget {
-    most: u32,
+    capacity: u32,
     ratio: u32,
     /// In thousandths.
     tokens: AtomicU32,
@@ -50,8 +50,8 @@ impl ThrottleBudget {
                 (1..=1_000_000).contains(&token_ratio),
             ),
         ])?;
-        let most = max_tokens * 1_000;
-        Ok(Self { most, ratio: token_ratio, tokens: AtomicU32::new(most) })
+        let capacity = max_tokens * 1_000;
+        Ok(Self { capacity, ratio: token_ratio, tokens: AtomicU32::new(capacity) })
     }
 
     /// Records a failed attempt, including a call's first.
@@ -61,12 +61,12 @@ impl ThrottleBudget {
 
     /// Records a successful attempt.
     pub fn success(&self) {
-        self.change(|tokens| (tokens + self.ratio).min(self.most));
+        self.change(|tokens| (tokens + self.ratio).min(self.capacity));
     }
 
     /// Returns whether retries and hedges are allowed.
     pub fn allows(&self) -> bool {
-        self.tokens.load(Ordering::Relaxed) > self.most / 2
+        self.tokens.load(Ordering::Relaxed) > self.capacity / 2
     }
 
     /// Returns the balance in thousandths of a token.
@@ -81,7 +81,7 @@ impl ThrottleBudget {
 
 impl fmt::Debug for ThrottleBudget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "ThrottleBudget({} of {} thousandths)", self.tokens(), self.most)
+        write!(f, "ThrottleBudget({} of {} thousandths)", self.tokens(), self.capacity)
     }
 }
 
@@ -179,10 +179,10 @@ impl TokenBudget {
 
     /// Records a successful call. Pass the receipt of its last retry, or `None` if the first attempt succeeded.
     pub fn succeeded(&self, paid: Option<Paid>) {
-        let back = paid.map_or(self.config.first_try, |Paid(cost)| cost);
-        let most = self.config.capacity;
+        let refund = paid.map_or(self.config.first_try, |Paid(cost)| cost);
+        let capacity = self.config.capacity;
         change(&self.tokens, |tokens| {
-            Some(tokens.saturating_add(back).min(most)).filter(|next| *next != tokens)
+            Some(tokens.saturating_add(refund).min(capacity)).filter(|next| *next != tokens)
         });
     }
 

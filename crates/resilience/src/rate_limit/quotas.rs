@@ -1,4 +1,6 @@
-//! Quotas in precomputed form.
+//! A limiter's quotas, converted to ticks.
+//!
+//! A tick is a fraction of a nanosecond, chosen for each quota so that the interval between two permits is a whole number of ticks.
 
 use std::sync::atomic::AtomicU64 as PlainU64;
 use std::time::Duration;
@@ -14,27 +16,27 @@ use crate::sync::{AtomicU64, Mutex, MutexGuard, Ordering, hold};
 /// The current quota and its recent predecessors.
 ///
 /// A cell's low bits hold its quota's epoch, so one compare-and-swap also detects a quota change.
-pub(super) struct Terms {
+pub(super) struct Quotas {
     epoch: AtomicU64,
     gone_back: GoneBack,
-    slots: [Term; EPOCHS as usize],
+    slots: [QuotaTicks; EPOCHS as usize],
     quota: Mutex<Quota>,
     /// Whether a fully refilled cell gets the new burst after a quota change, or keeps its permit count.
-    fresh: Fresh,
+    on_change: OnQuotaChange,
 }
 
 /// Time of the latest grant by a limiter or set of keys, stored before the grant. Stale values are safe, so loom need
 /// not model it.
 #[derive(Default)]
-pub(super) struct Newest(PlainU64);
+pub(super) struct LatestGrant(PlainU64);
 
-impl Newest {
+impl LatestGrant {
     #[inline]
     pub(super) fn note(&self, moment: u64) {
         self.0.store(moment, Ordering::Relaxed);
     }
 
-    /// Whether none was taken later than at this moment.
+    /// Whether the latest grant was made at `moment`.
     pub(super) fn is_from(&self, moment: u64) -> bool {
         self.0.load(Ordering::Relaxed) == moment
     }
@@ -42,24 +44,25 @@ impl Newest {
 
 /// Whether a fully refilled cell gets the new burst after a quota change, or keeps its permit count.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fresh {
-    StaysFresh,
-    KeepsWhatIsLeft,
+pub(super) enum OnQuotaChange {
+    FullStaysFull,
+    KeepPermits,
 }
 
 /// A quota in ticks, on one cache line. It is written before its epoch and reused only after three more, so loom need
 /// not model it. Only the reservation horizon changes in between.
 #[derive(Default)]
 #[repr(align(64))]
-pub(super) struct Term {
+pub(super) struct QuotaTicks {
+    /// Ticks in a nanosecond.
     ticks: PlainU64,
     interval: PlainU64,
     /// Maximum used ticks that still leave one permit.
-    room: PlainU64,
+    tolerance: PlainU64,
     burst: PlainU64,
-    whole: PlainU64,
+    burst_ticks: PlainU64,
     ahead: PlainU64,
-    reach: PlainU64,
+    reserved_max: PlainU64,
 }
 
 const EPOCHS: u64 = 1 << EPOCH_BITS;
@@ -67,30 +70,30 @@ const EPOCH_BITS: u32 = 2;
 /// The bits of a word that hold the epoch. All ticks are multiples of what lies above.
 pub(super) const EPOCH_MASK: u64 = EPOCHS - 1;
 
-impl Terms {
-    pub(super) fn new(quota: Quota, fresh: Fresh) -> Self {
-        let terms = Self {
+impl Quotas {
+    pub(super) fn new(quota: Quota, on_change: OnQuotaChange) -> Self {
+        let quotas = Self {
             epoch: AtomicU64::new(0),
             gone_back: GoneBack::default(),
             slots: Default::default(),
             quota: Mutex::new(quota),
-            fresh,
+            on_change,
         };
-        terms.slots[0].set(&quota, Duration::ZERO, 0);
-        terms
+        quotas.slots[0].set(&quota, Duration::ZERO, 0);
+        quotas
     }
 
     pub(super) fn set_ahead(&self, ahead_max: Duration) {
         let quota = hold(&self.quota);
-        let (_, term) = self.current();
+        let (_, current) = self.current();
         // Reservations made under a longer horizon remain charged.
-        term.set(&quota, ahead_max, term.reach());
+        current.set(&quota, ahead_max, current.reserved_max());
     }
 
     /// Raises the reservation horizon. Safe during concurrent use.
     pub(super) fn raise_ahead(&self, ahead: Duration) {
-        let (_, term) = self.current();
-        if term.time_of(term.ahead()) < ahead.min(AHEAD_MAX) {
+        let (_, current) = self.current();
+        if current.time_of(current.ahead()) < ahead.min(AHEAD_MAX) {
             self.set_ahead(ahead);
         }
     }
@@ -101,7 +104,7 @@ impl Terms {
 
     /// The current epoch and quota, at least as new as any previously loaded cell.
     #[inline]
-    pub(super) fn current(&self) -> (u64, &Term) {
+    pub(super) fn current(&self) -> (u64, &QuotaTicks) {
         let epoch = self.epoch.load(Ordering::Acquire);
         (epoch, &self.slots[(epoch & EPOCH_MASK) as usize])
     }
@@ -109,7 +112,7 @@ impl Terms {
     /// Adjusted time in nanoseconds, clamped to the latest grant so that a lagging clock causes no false rejection.
     /// Call it after loading the cell.
     #[inline]
-    pub(super) fn moment(&self, newest: &Newest, now: Time) -> u64 {
+    pub(super) fn moment(&self, newest: &LatestGrant, now: Time) -> u64 {
         let so_far = self.gone_back.so_far();
         let newest = newest.0.load(Ordering::Relaxed);
         let moment = now.as_nanos().wrapping_add(so_far);
@@ -127,9 +130,9 @@ impl Terms {
     /// The system's time, read as cheaply as the quota allows.
     #[inline]
     pub(super) fn read_clock(&self) -> Reading {
-        let (_, term) = self.current();
+        let (_, current) = self.current();
         // A bucket that could fill up between two timer ticks would lose permits.
-        if term.room() >= term.ticks_of(2 * TICK_MAX_NANOS) {
+        if current.tolerance() >= current.ticks_of(2 * TICK_MAX_NANOS) {
             Reading { now: tick::latest(), lag: TICK_MAX_NANOS }
         } else {
             Reading::exact()
@@ -141,14 +144,14 @@ impl Terms {
         self.gone_back.moment(now)
     }
 
-    /// The terms that a word was written under.
+    /// The quota that a word was written under.
     #[inline]
-    pub(super) fn of(&self, word: u64) -> &Term {
+    pub(super) fn of(&self, word: u64) -> &QuotaTicks {
         &self.slots[(word & EPOCH_MASK) as usize]
     }
 
-    pub(super) fn fresh(&self) -> Fresh {
-        self.fresh
+    pub(super) fn on_change(&self) -> OnQuotaChange {
+        self.on_change
     }
 
     /// Starts a new epoch. Convert all cells before releasing the returned guard.
@@ -157,31 +160,31 @@ impl Terms {
         let (epoch, before) = self.current();
         let ahead_max = before.time_of(before.ahead());
         let next = (epoch + 1) & EPOCH_MASK;
-        // As many permits as before, however long they take now.
+        // The outstanding reservations keep their number of permits, at the new interval.
         let interval = u128::from(quota.interval << EPOCH_BITS);
-        let before_it = before.interval().max(1);
-        let reach = (u128::from(before.reach()) * interval).div_ceil(before_it.into());
-        self.of(next).set(&quota, ahead_max, u64::try_from(reach).unwrap_or(u64::MAX));
+        let old_interval = before.interval().max(1);
+        let reserved_max = (u128::from(before.reserved_max()) * interval).div_ceil(old_interval.into());
+        self.of(next).set(&quota, ahead_max, u64::try_from(reserved_max).unwrap_or(u64::MAX));
         self.epoch.store(next, Ordering::Release);
         *held = quota;
         held
     }
 }
 
-impl Term {
-    fn set(&self, quota: &Quota, ahead_max: Duration, reach: u64) {
+impl QuotaTicks {
+    fn set(&self, quota: &Quota, ahead_max: Duration, reserved_max: u64) {
         let ticks = quota.ticks << EPOCH_BITS;
         let interval = quota.interval << EPOCH_BITS;
         self.ticks.store(ticks, Ordering::Relaxed);
         self.interval.store(interval, Ordering::Relaxed);
         self.burst.store(quota.burst().into(), Ordering::Relaxed);
-        self.whole.store(interval * u64::from(quota.burst()), Ordering::Relaxed);
-        self.room.store(interval * u64::from(quota.burst() - 1), Ordering::Relaxed);
+        self.burst_ticks.store(interval * u64::from(quota.burst()), Ordering::Relaxed);
+        self.tolerance.store(interval * u64::from(quota.burst() - 1), Ordering::Relaxed);
         let ahead = self.ticks_in(ahead_max.min(AHEAD_MAX));
         // Round up to clear the epoch bits.
-        let reach = (reach.min(REACH_MAX) + EPOCH_MASK) & !EPOCH_MASK;
-        self.reach.store(reach.max(ahead), Ordering::Relaxed);
-        // Release: a thread that sees the new `ahead` must also see the new `reach`.
+        let reserved_max = (reserved_max.min(REACH_MAX) + EPOCH_MASK) & !EPOCH_MASK;
+        self.reserved_max.store(reserved_max.max(ahead), Ordering::Relaxed);
+        // Release: a thread that sees the new `ahead` must also see the new `reserved_max`.
         self.ahead.store(ahead, Ordering::Release);
     }
 
@@ -192,8 +195,8 @@ impl Term {
     }
 
     #[inline]
-    pub(super) fn room(&self) -> u64 {
-        self.room.load(Ordering::Relaxed)
+    pub(super) fn tolerance(&self) -> u64 {
+        self.tolerance.load(Ordering::Relaxed)
     }
 
     #[inline]
@@ -203,8 +206,8 @@ impl Term {
 
     /// The ticks that a burst takes.
     #[inline]
-    pub(super) fn whole(&self) -> u64 {
-        self.whole.load(Ordering::Relaxed)
+    pub(super) fn burst_ticks(&self) -> u64 {
+        self.burst_ticks.load(Ordering::Relaxed)
     }
 
     /// How far ahead permits can be reserved, in ticks.
@@ -215,14 +218,14 @@ impl Term {
 
     /// Maximum outstanding reservations in ticks, including those made under earlier quotas.
     #[inline]
-    pub(super) fn reach(&self) -> u64 {
-        self.reach.load(Ordering::Relaxed)
+    pub(super) fn reserved_max(&self) -> u64 {
+        self.reserved_max.load(Ordering::Relaxed)
     }
 
     /// Maximum distance of a valid arrival from now: burst, reservations and skew tolerance.
     #[inline]
-    pub(super) fn farthest(&self) -> u64 {
-        self.whole() + self.reach() + APART_NANOS * self.ticks.load(Ordering::Relaxed)
+    pub(super) fn arrival_distance_max(&self) -> u64 {
+        self.burst_ticks() + self.reserved_max() + APART_NANOS * self.ticks.load(Ordering::Relaxed)
     }
 
     /// A moment in ticks, wrapping.
@@ -237,12 +240,12 @@ impl Term {
         clock::nanos(duration).saturating_mul(ticks)
     }
 
-    /// So many ticks as a duration, rounded up.
+    /// Ticks as a duration, rounded up.
     pub(super) fn time_of(&self, ticks: u64) -> Duration {
         Duration::from_nanos(self.nanos_of(ticks))
     }
 
-    /// So many ticks in nanoseconds, rounded up.
+    /// Ticks in nanoseconds, rounded up.
     #[inline]
     pub(super) fn nanos_of(&self, ticks: u64) -> u64 {
         const WHOLE_NANOS: u64 = 1 << EPOCH_BITS;
