@@ -40,7 +40,7 @@ pub use self::law::LimitSample;
 pub use self::min_rtt::{MinRtt, MinRttConfig};
 pub use self::permit::AdaptivePermit;
 pub use self::vegas::{Vegas, VegasConfig};
-use crate::sync::{AtomicU32, AtomicU64, Lost, Mutex, Ordering, hold, try_hold};
+use crate::sync::{AtomicU32, AtomicU64, Mutex, Ordering, SpinBackoff, hold, try_hold};
 use crate::{Priority, Rate, Rejected, RejectedBy};
 
 /// An adaptive concurrency limiter: it adjusts the allowed number of in-flight calls from latency and drops.
@@ -152,7 +152,7 @@ impl<L: LimitLaw> AdaptiveLimiter<L> {
     /// Admits a call and returns the in-flight count including it.
     pub(crate) fn take(&self, priority: Priority) -> Result<u32, Rejected> {
         let share = self.shares[priority.level()];
-        let mut lost = Lost::default();
+        let mut lost = SpinBackoff::default();
         loop {
             let word = self.word.load(Ordering::Relaxed);
             let in_flight = word as u32;

@@ -38,7 +38,7 @@ pub use self::line::BulkheadLine;
 pub use self::permit::BulkheadPermit;
 use self::reservation::Reservation;
 use self::waiters::Waiters;
-use crate::sync::{Apart, AtomicU32, AtomicU64, Lost, Mutex, Ordering, hold};
+use crate::sync::{AtomicU32, AtomicU64, CachePadded, Mutex, Ordering, SpinBackoff, hold};
 use crate::{Caller, ConfigError, Deadline, Rejected, RejectedBy, Timer};
 
 /// A bulkhead (Nygard, 2007): a fixed concurrency limit that bounds the resources one dependency or tenant can hold.
@@ -70,7 +70,7 @@ use crate::{Caller, ConfigError, Deadline, Rejected, RejectedBy, Timer};
 #[doc(alias("semaphore", "concurrency limit"))]
 pub struct Bulkhead {
     /// Permits in use (32 bits), the limit (31 bits) and a has-waiters flag.
-    word: Apart<AtomicU64>,
+    word: CachePadded<AtomicU64>,
     partitions: Box<[Partition]>,
     weight_sum: u64,
     config: BulkheadConfig,
@@ -122,7 +122,7 @@ impl Bulkhead {
             })
             .collect();
         Ok(Self {
-            word: Apart(AtomicU64::new(u64::from(config.limit) << LIMIT_SHIFT)),
+            word: CachePadded(AtomicU64::new(u64::from(config.limit) << LIMIT_SHIFT)),
             partitions,
             weight_sum,
             waiters: Mutex::new(Waiters::new(weights.len())),
@@ -368,7 +368,7 @@ impl Bulkhead {
     /// Takes a permit from the global count.
     #[inline]
     fn take_from_limit(&self, overtaking: Overtaking) -> bool {
-        let mut lost = Lost::default();
+        let mut backoff = SpinBackoff::default();
         loop {
             let word = self.word.load(Ordering::Relaxed);
             let barred = overtaking == Overtaking::No && word & WAITING != 0;
@@ -377,7 +377,7 @@ impl Bulkhead {
             }
             match self.word.compare_exchange_weak(word, word + 1, Ordering::AcqRel, Ordering::Relaxed) {
                 Ok(_) => return true,
-                Err(_) => lost = lost.wait(),
+                Err(_) => backoff = backoff.wait(),
             }
         }
     }

@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use quorate_core::Time;
 
-use crate::clock::step::Onward;
+use crate::clock::step::SteadyTime;
 pub use crate::pipeline::fallback::{AtOnce, Fallback, FallbackCall, WithFallback};
 
 /// A cache of the last good response, with a maximum age, for use as a fallback.
@@ -39,7 +39,7 @@ pub struct LastGood<T> {
 }
 
 struct Kept<T> {
-    time: Onward,
+    time: SteadyTime,
     /// When it was stored, and what.
     value: Option<(Time, Arc<T>)>,
 }
@@ -47,13 +47,13 @@ struct Kept<T> {
 impl<T> LastGood<T> {
     /// Creates an empty cache whose value expires at `age_max`.
     pub fn new(age_max: Duration) -> Self {
-        Self { age_max, kept: Mutex::new(Kept { time: Onward::default(), value: None }) }
+        Self { age_max, kept: Mutex::new(Kept { time: SteadyTime::default(), value: None }) }
     }
 
     /// Stores a value, unless the cached one has a later timestamp.
     pub fn store(&self, now: Time, value: Arc<T>) {
         let mut kept = self.lock();
-        let moment = kept.time.go_on(now);
+        let moment = kept.time.adjust(now);
         if kept.value.as_ref().is_some_and(|(at, _)| *at > moment) {
             return;
         }

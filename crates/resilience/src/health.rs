@@ -38,7 +38,7 @@ pub use self::config::{CheckConfig, HealthConfig, OutlierConfig};
 use self::endpoint::{Endpoint, Standing};
 pub use self::readiness::{EndpointChange, EndpointChanges, Readiness, ReadinessPublisher, readiness};
 pub use self::shared::{HealthDriver, SharedHealth};
-use crate::clock::step::Onward;
+use crate::clock::step::SteadyTime;
 use crate::{ConfigError, Rate};
 
 pub use quorate_core::{Liveness, NodeId};
@@ -91,7 +91,7 @@ pub struct Health {
     stepped: Time,
     /// Whether the view may have changed since [`take_news`](Self::take_news).
     has_news: bool,
-    time: Onward,
+    time: SteadyTime,
     rng: Rng,
 }
 
@@ -153,7 +153,7 @@ impl Health {
             slow_until: Time::ZERO,
             stepped: Time::ZERO,
             has_news: true,
-            time: Onward::default(),
+            time: SteadyTime::default(),
             rng: Rng::from_seed(crate::seed::or_own(config.seed)),
         })
     }

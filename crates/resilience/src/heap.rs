@@ -4,15 +4,15 @@
 #[derive(Clone, Debug)]
 pub(crate) struct Heap<K> {
     items: Vec<(K, u32)>,
-    /// Where each name is in `items`.
-    places: Vec<u32>,
+    /// Where each ID is in `items`.
+    positions: Vec<u32>,
 }
 
-const NOWHERE: u32 = u32::MAX;
+const ABSENT: u32 = u32::MAX;
 
 impl<K: Ord + Copy> Heap<K> {
     pub(crate) const fn new() -> Self {
-        Self { items: Vec::new(), places: Vec::new() }
+        Self { items: Vec::new(), positions: Vec::new() }
     }
 
     /// The smallest key and its ID.
@@ -20,15 +20,15 @@ impl<K: Ord + Copy> Heap<K> {
         self.items.first().copied()
     }
 
-    /// Puts a name in, or changes its key.
-    pub(crate) fn set(&mut self, name: u32, key: K) {
-        let index = name as usize;
-        if self.places.len() <= index {
-            self.places.resize(index + 1, NOWHERE);
+    /// Inserts an ID, or changes its key.
+    pub(crate) fn set(&mut self, id: u32, key: K) {
+        let index = id as usize;
+        if self.positions.len() <= index {
+            self.positions.resize(index + 1, ABSENT);
         }
-        let at = match self.places[index] {
-            NOWHERE => {
-                self.items.push((key, name));
+        let at = match self.positions[index] {
+            ABSENT => {
+                self.items.push((key, id));
                 self.items.len() - 1
             }
             at => {
@@ -36,27 +36,27 @@ impl<K: Ord + Copy> Heap<K> {
                 at as usize
             }
         };
-        self.places[index] = at as u32;
-        self.settle(at);
+        self.positions[index] = at as u32;
+        self.restore_order(at);
     }
 
-    /// Takes a name out, if it is there.
-    pub(crate) fn remove(&mut self, name: u32) {
-        let Some(at) = self.places.get_mut(name as usize) else { return };
-        let at = std::mem::replace(at, NOWHERE);
-        if at == NOWHERE {
+    /// Removes an ID, if it is there.
+    pub(crate) fn remove(&mut self, id: u32) {
+        let Some(at) = self.positions.get_mut(id as usize) else { return };
+        let at = std::mem::replace(at, ABSENT);
+        if at == ABSENT {
             return;
         }
         let at = at as usize;
         self.items.swap_remove(at);
         if at < self.items.len() {
-            self.places[self.items[at].1 as usize] = at as u32;
-            self.settle(at);
+            self.positions[self.items[at].1 as usize] = at as u32;
+            self.restore_order(at);
         }
     }
 
     /// Restores heap order from position `at`.
-    fn settle(&mut self, mut at: usize) {
+    fn restore_order(&mut self, mut at: usize) {
         while at > 0 && self.items[at] < self.items[(at - 1) / 2] {
             self.swap(at, (at - 1) / 2);
             at = (at - 1) / 2;
@@ -75,7 +75,7 @@ impl<K: Ord + Copy> Heap<K> {
     fn swap(&mut self, left: usize, right: usize) {
         self.items.swap(left, right);
         for at in [left, right] {
-            self.places[self.items[at].1 as usize] = at as u32;
+            self.positions[self.items[at].1 as usize] = at as u32;
         }
     }
 }
@@ -91,15 +91,15 @@ mod tests {
         fn a_heap_has_the_least_of_a_map(steps in prop::collection::vec((0_u32..20, 0_u8..50, any::<bool>()), 1..300)) {
             let mut heap = Heap::new();
             let mut map = BTreeMap::new();
-            for (name, key, put) in steps {
+            for (id, key, put) in steps {
                 if put {
-                    heap.set(name, key);
-                    map.insert(name, key);
+                    heap.set(id, key);
+                    map.insert(id, key);
                 } else {
-                    heap.remove(name);
-                    map.remove(&name);
+                    heap.remove(id);
+                    map.remove(&id);
                 }
-                let least = map.iter().map(|(name, key)| (*key, *name)).min();
+                let least = map.iter().map(|(id, key)| (*key, *id)).min();
                 prop_assert_eq!(heap.first(), least);
             }
         }

@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use quorate_core::Time;
 
-use crate::clock::step::{APART_NANOS, GoneBack};
+use crate::clock::step::{SKEW_TOLERANCE_NANOS, StepOffset};
 use crate::sync::{AtomicU64, Ordering};
 use crate::{ConfigError, Rate, clock};
 
@@ -44,7 +44,7 @@ pub struct Quantile {
     span: u64,
     /// The newest span that was seen.
     latest: AtomicU64,
-    gone_back: GoneBack,
+    step_offset: StepOffset,
     /// Histograms for even and odd spans.
     counts: [Box<[AtomicU64]>; 2],
     totals: [AtomicU64; 2],
@@ -75,7 +75,7 @@ impl Quantile {
             quantile,
             span: clock::nanos(span),
             latest: AtomicU64::new(0),
-            gone_back: GoneBack::default(),
+            step_offset: StepOffset::default(),
             counts,
             totals: [AtomicU64::new(0), AtomicU64::new(0)],
             value: AtomicU64::new(0),
@@ -116,7 +116,7 @@ impl Quantile {
     /// The time in nanoseconds, adjusted for clock steps and clamped to the latest span's start.
     fn moment(&self, now: Time) -> u64 {
         let begun = self.latest.load(Ordering::Relaxed).wrapping_mul(self.span);
-        self.gone_back.go_on(now, begun, self.span.max(APART_NANOS)).max(begun)
+        self.step_offset.adjust(now, begun, self.span.max(SKEW_TOLERANCE_NANOS)).max(begun)
     }
 
     fn work_out(&self, moment: u64) {
@@ -164,7 +164,7 @@ impl Clone for Quantile {
             quantile: self.quantile,
             span: self.span,
             latest: copy(&self.latest),
-            gone_back: self.gone_back.clone(),
+            step_offset: self.step_offset.clone(),
             counts: [0, 1].map(|half: usize| self.counts[half].iter().map(copy).collect()),
             totals: [0, 1].map(|half: usize| copy(&self.totals[half])),
             value: copy(&self.value),

@@ -15,9 +15,9 @@ pub(crate) use loom::sync::{Mutex, MutexGuard};
 /// Padding against false sharing. It spans two cache lines because CPUs fetch them in pairs.
 #[derive(Default)]
 #[repr(align(128))]
-pub(crate) struct Apart<T>(pub(crate) T);
+pub(crate) struct CachePadded<T>(pub(crate) T);
 
-impl<T> std::ops::Deref for Apart<T> {
+impl<T> std::ops::Deref for CachePadded<T> {
     type Target = T;
 
     #[inline]
@@ -51,21 +51,21 @@ pub(crate) fn relax() {
 /// Exponential spin backoff after a failed compare-and-swap, up to a few hundred nanoseconds. It leaves the cache line
 /// to the winner, which raises throughput under contention.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Lost(u32);
+pub(crate) struct SpinBackoff(u32);
 
-impl Lost {
+impl SpinBackoff {
     /// Spins and returns the next backoff step.
     #[must_use = "the next pause is longer"]
     #[inline(never)]
     pub(crate) fn wait(self) -> Self {
         // Loom explores interleavings itself.
         if cfg!(not(quorate_loom)) {
-            (0..FIRST << self.0).for_each(|_| std::hint::spin_loop());
+            (0..FIRST_SPINS << self.0).for_each(|_| std::hint::spin_loop());
         }
-        Self((self.0 + 1).min(LOST_MAX))
+        Self((self.0 + 1).min(DOUBLINGS_MAX))
     }
 }
 
-/// Spin count of the first step, which doubles up to `LOST_MAX` times.
-const FIRST: u32 = 4;
-const LOST_MAX: u32 = 3;
+/// Spin count of the first step, which doubles up to `DOUBLINGS_MAX` times.
+const FIRST_SPINS: u32 = 4;
+const DOUBLINGS_MAX: u32 = 3;

@@ -3,7 +3,7 @@ use std::time::Duration;
 use quorate_core::{Rng, Time};
 
 use super::{LimitLaw, LimitSample};
-use crate::clock::step::APART_NANOS;
+use crate::clock::step::SKEW_TOLERANCE_NANOS;
 use crate::{ConfigError, Rate};
 
 /// The gradient controller of Envoy's adaptive concurrency filter, for an [`AdaptiveLimiter`](crate::AdaptiveLimiter).
@@ -170,7 +170,7 @@ impl MinRtt {
     /// Reschedules timers that a clock step back left too far in the future.
     fn go_back(&mut self, now: Time) {
         // Tolerate concurrent completions that are reported out of order.
-        let apart = self.config.window.max(Duration::from_nanos(APART_NANOS));
+        let apart = self.config.window.max(Duration::from_nanos(SKEW_TOLERANCE_NANOS));
         if self.epoch > now + apart {
             return self.measure(now);
         }

@@ -7,7 +7,7 @@
 use quorate_core::Time;
 
 use super::{Bulkhead, LIMIT_SHIFT, WAITING};
-use crate::clock::step::APART_NANOS;
+use crate::clock::step::SKEW_TOLERANCE_NANOS;
 use crate::sync::{AtomicU32, AtomicU64, Ordering};
 
 /// A partition's reservation.
@@ -39,7 +39,7 @@ impl Reservation {
         let until = self.until();
         until != 0
             && now.is_none_or(|now| {
-                now.as_nanos() < until && self.since() <= now.as_nanos().saturating_add(APART_NANOS)
+                now.as_nanos() < until && self.since() <= now.as_nanos().saturating_add(SKEW_TOLERANCE_NANOS)
             })
     }
 }

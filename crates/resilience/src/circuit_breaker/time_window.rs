@@ -7,7 +7,7 @@ use quorate_core::Time;
 use super::state::CallResult;
 use super::window::Counts;
 use crate::clock;
-use crate::clock::step::{APART_NANOS, GoneBack};
+use crate::clock::step::{SKEW_TOLERANCE_NANOS, StepOffset};
 use crate::sync::{AtomicU64, Ordering};
 
 /// A ring of time slices, each aligned to a multiple of its length.
@@ -31,7 +31,7 @@ pub(crate) struct TimeWindow {
     full: u64,
     /// The newest slice that was seen.
     latest: AtomicU64,
-    gone_back: GoneBack,
+    step_offset: StepOffset,
     /// When the rates were last evaluated with enough calls, as `epoch:32 slice:32`.
     evaluated: AtomicU64,
     /// Non-zero while a thread is halving counts.
@@ -56,7 +56,7 @@ impl TimeWindow {
             count_bits,
             full: (1 << count_bits) - 1,
             latest: AtomicU64::new(0),
-            gone_back: GoneBack::default(),
+            step_offset: StepOffset::default(),
             evaluated: AtomicU64::new(u64::MAX),
             halving: AtomicU64::new(0),
             words: (0..words).map(|_| AtomicU64::new(0)).collect(),
@@ -69,14 +69,14 @@ impl TimeWindow {
         let latest = self.latest.load(Ordering::Relaxed);
         // Most calls are in the newest slice, and a multiplication is cheaper than a division.
         let begun = latest.wrapping_mul(self.slice);
-        let into = self.gone_back.moment(now).wrapping_sub(begun);
+        let into = self.step_offset.moment(now).wrapping_sub(begun);
         if into < self.slice { latest } else { self.other_slice(now, latest, begun) }
     }
 
     #[cold]
     fn other_slice(&self, now: Time, latest: u64, begun: u64) -> u64 {
-        let apart = self.slice.saturating_mul(self.slices).max(APART_NANOS);
-        let slice = self.gone_back.go_on(now, begun, apart) / self.slice;
+        let tolerance = self.slice.saturating_mul(self.slices).max(SKEW_TOLERANCE_NANOS);
+        let slice = self.step_offset.adjust(now, begun, tolerance) / self.slice;
         if slice <= latest { latest } else { slice.max(self.latest.fetch_max(slice, Ordering::Relaxed)) }
     }
 
@@ -89,7 +89,7 @@ impl TimeWindow {
     #[inline]
     pub(crate) fn try_count_success(&self, epoch: u32, now: Time) -> bool {
         let latest = self.latest.load(Ordering::Relaxed);
-        let into = self.gone_back.moment(now).wrapping_sub(latest.wrapping_mul(self.slice));
+        let into = self.step_offset.moment(now).wrapping_sub(latest.wrapping_mul(self.slice));
         if into >= self.slice || self.evaluated.load(Ordering::Relaxed) != mark(epoch, latest) {
             return false;
         }

@@ -11,7 +11,7 @@ use quorate_core::Time;
 
 use super::state::{Kind, StateWord};
 use super::{Breaker, BreakerEvent, Counts};
-use crate::clock::step::APART_NANOS;
+use crate::clock::step::SKEW_TOLERANCE_NANOS;
 use crate::sync::Ordering;
 
 impl Breaker {
@@ -93,6 +93,6 @@ impl Breaker {
     /// Whether `now` precedes the start of the period by more than the skew tolerance.
     pub(super) fn has_clock_stepped_back(&self, now: Time) -> bool {
         let left = self.period_end.load(Ordering::Relaxed).saturating_sub(now.as_nanos());
-        left > self.period_nanos.load(Ordering::Relaxed).saturating_add(APART_NANOS)
+        left > self.period_nanos.load(Ordering::Relaxed).saturating_add(SKEW_TOLERANCE_NANOS)
     }
 }

@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use quorate_core::Time;
 
-use crate::clock::step::Onward;
+use crate::clock::step::SteadyTime;
 
 /// An adaptive client-side send rate: CUBIC (RFC 9438) applied to requests, as in the AWS SDKs' adaptive mode.
 ///
@@ -27,7 +27,7 @@ use crate::clock::step::Onward;
 #[doc(alias("adaptive retry"))]
 #[derive(Clone, PartialEq, Debug)]
 pub struct CubicRate {
-    time: Onward,
+    time: SteadyTime,
     throttled: bool,
     fill_rate: f64,
     capacity: f64,
@@ -52,7 +52,7 @@ const HALF_SECOND: u64 = 500_000_000;
 impl CubicRate {
     /// Creates the state of a client that has not been throttled.
     pub fn new(now: Time) -> Self {
-        let time = Onward::starting_at(now);
+        let time = SteadyTime::starting_at(now);
         let now = time.newest();
         Self {
             time,

@@ -5,18 +5,18 @@ use quorate_core::Time;
 use crate::sync::{AtomicU64, Ordering};
 
 /// Skew tolerance between threads or cores. Readings up to this far behind count as no elapsed time.
-pub(crate) const APART_NANOS: u64 = 1_000_000_000;
+pub(crate) const SKEW_TOLERANCE_NANOS: u64 = 1_000_000_000;
 
-/// Returns `moment`, corrected if it is more than `apart` behind `newest` or implausibly far ahead.
+/// Returns `moment`, corrected if it is more than `tolerance` behind `newest` or implausibly far ahead.
 ///
-/// An implausible jump counts as about a year, or twice `apart`, which expires all windows. The step is a fraction of
+/// An implausible jump counts as about a year, or twice `tolerance`, which expires all windows. The step is a fraction of
 /// the remaining range, so repeated jumps do not exhaust it.
-fn goes_on(moment: u64, newest: u64, apart: u64) -> u64 {
+fn without_step(moment: u64, newest: u64, tolerance: u64) -> u64 {
     if moment <= newest {
-        return if newest - moment <= apart { moment } else { newest };
+        return if newest - moment <= tolerance { moment } else { newest };
     }
     let left = END.saturating_sub(newest);
-    let twice = apart.saturating_mul(2);
+    let twice = tolerance.saturating_mul(2);
     if moment - newest <= (left / 4).max(twice) {
         moment
     } else {
@@ -29,54 +29,54 @@ const END: u64 = 1 << 63;
 
 /// A wrapping offset, added to each reading, that cancels clock steps.
 #[derive(Default)]
-pub(crate) struct GoneBack(AtomicU64);
+pub(crate) struct StepOffset(AtomicU64);
 
-impl Clone for GoneBack {
+impl Clone for StepOffset {
     fn clone(&self) -> Self {
-        Self(AtomicU64::new(self.so_far()))
+        Self(AtomicU64::new(self.nanos()))
     }
 }
 
-impl GoneBack {
+impl StepOffset {
     /// Nanoseconds.
     #[inline]
-    pub(crate) fn so_far(&self) -> u64 {
+    pub(crate) fn nanos(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 
     /// The adjusted reading in nanoseconds.
     #[inline]
     pub(crate) fn moment(&self, now: Time) -> u64 {
-        now.as_nanos().wrapping_add(self.so_far())
+        now.as_nanos().wrapping_add(self.nanos())
     }
 
     /// Adjusts a reading, updating the offset if the clock stepped relative to `newest`.
-    pub(crate) fn go_on(&self, now: Time, newest: u64, apart: u64) -> u64 {
-        let so_far = self.so_far();
-        let moment = now.as_nanos().wrapping_add(so_far);
-        let here = goes_on(moment, newest, apart);
+    pub(crate) fn adjust(&self, now: Time, newest: u64, tolerance: u64) -> u64 {
+        let offset = self.nanos();
+        let moment = now.as_nanos().wrapping_add(offset);
+        let here = without_step(moment, newest, tolerance);
         if here != moment {
-            self.add(so_far, here.wrapping_sub(moment));
+            self.add(offset, here.wrapping_sub(moment));
         }
         here
     }
 
     /// Adds a step to the offset. If several threads detect the same step, only one adds it.
     #[cold]
-    pub(crate) fn add(&self, so_far: u64, by: u64) {
-        let all = so_far.wrapping_add(by);
-        let _ = self.0.compare_exchange(so_far, all, Ordering::Relaxed, Ordering::Relaxed);
+    pub(crate) fn add(&self, offset: u64, by: u64) {
+        let all = offset.wrapping_add(by);
+        let _ = self.0.compare_exchange(offset, all, Ordering::Relaxed, Ordering::Relaxed);
     }
 }
 
-/// The single-owner form of [`GoneBack`].
+/// The single-owner form of [`StepOffset`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Onward {
+pub(crate) struct SteadyTime {
     newest: Time,
-    gone_back: u64,
+    step_offset: u64,
 }
 
-impl Onward {
+impl SteadyTime {
     pub(crate) fn starting_at(now: Time) -> Self {
         let mut time = Self::default();
         time.pass(now);
@@ -84,16 +84,16 @@ impl Onward {
     }
 
     /// The adjusted reading, which may be slightly behind the latest.
-    pub(crate) fn go_on(&mut self, now: Time) -> Time {
-        let moment = now.as_nanos().wrapping_add(self.gone_back);
-        let here = goes_on(moment, self.newest.as_nanos(), APART_NANOS);
-        self.gone_back = self.gone_back.wrapping_add(here.wrapping_sub(moment));
+    pub(crate) fn adjust(&mut self, now: Time) -> Time {
+        let moment = now.as_nanos().wrapping_add(self.step_offset);
+        let here = without_step(moment, self.newest.as_nanos(), SKEW_TOLERANCE_NANOS);
+        self.step_offset = self.step_offset.wrapping_add(here.wrapping_sub(moment));
         Time::from_nanos(here)
     }
 
     /// The adjusted reading, clamped to the latest.
     pub(crate) fn moment(&mut self, now: Time) -> Time {
-        self.go_on(now).max(self.newest)
+        self.adjust(now).max(self.newest)
     }
 
     /// Like [`moment`](Self::moment), and stores the result as the latest.
@@ -108,7 +108,7 @@ impl Onward {
 
     /// Converts adjusted time back to the caller's clock.
     pub(crate) fn read(&self, moment: Time) -> Time {
-        let newest = self.newest.as_nanos().wrapping_sub(self.gone_back);
+        let newest = self.newest.as_nanos().wrapping_sub(self.step_offset);
         let before = self.newest.since(moment).as_nanos() as u64;
         Time::from_nanos(newest.saturating_sub(before)) + moment.since(self.newest)
     }
@@ -121,8 +121,8 @@ mod tests {
     #[test]
     fn time_goes_on_from_wherever_the_clock_was_set_back() {
         let at = Time::from_millis;
-        let shared = GoneBack::default();
-        let mut own = Onward::default();
+        let shared = StepOffset::default();
+        let mut own = SteadyTime::default();
         let mut newest = 0;
         // Pairs of raw and adjusted readings.
         for (read, moment) in [
@@ -135,7 +135,7 @@ mod tests {
             (1_600, 3_605_600),
             (1_700, 3_605_700),
         ] {
-            newest = newest.max(shared.go_on(at(read), newest, APART_NANOS));
+            newest = newest.max(shared.adjust(at(read), newest, SKEW_TOLERANCE_NANOS));
             assert_eq!((Time::from_nanos(newest), own.pass(at(read))), (at(moment), at(moment)), "{read}");
         }
         assert_eq!(own.read(at(3_605_800)), at(1_800));
@@ -145,18 +145,18 @@ mod tests {
     fn no_series_of_readings_reaches_the_end_of_time() {
         let year = 365 * 24 * 3_600 * 1_000_000_000;
         let wild = [u64::MAX, u64::MAX / 2, 300 * year, 100 * year, 40 * year, 5_u64.wrapping_sub(10)];
-        let shared = GoneBack::default();
-        let mut own = Onward::default();
+        let shared = StepOffset::default();
+        let mut own = SteadyTime::default();
         let mut newest = 0;
         for second in 1..1_000_u64 {
             let now = second * 1_000_000_000;
             for read in [now, wild[second as usize % wild.len()], now, now + 1_000_000] {
-                newest = newest.max(shared.go_on(Time::from_nanos(read), newest, APART_NANOS));
+                newest = newest.max(shared.adjust(Time::from_nanos(read), newest, SKEW_TOLERANCE_NANOS));
                 assert_eq!(own.pass(Time::from_nanos(read)).as_nanos(), newest);
                 assert_eq!(own.read(own.newest()), Time::from_nanos(read));
             }
             let before = newest;
-            newest = shared.go_on(Time::from_nanos(now + 10_000_000), newest, APART_NANOS);
+            newest = shared.adjust(Time::from_nanos(now + 10_000_000), newest, SKEW_TOLERANCE_NANOS);
             assert_eq!(newest - before, 9_000_000, "time goes on after {second} wild readings");
         }
     }

@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use quorate_core::Time;
 
-use crate::clock::step::APART_NANOS;
+use crate::clock::step::SKEW_TOLERANCE_NANOS;
 use crate::sync::{AtomicU64, Ordering, try_hold};
 use crate::{ConfigError, Rejected, RejectedBy, clock};
 
@@ -181,7 +181,7 @@ impl Dagor {
         // An end this far ahead predates a clock step.
         let window = clock::nanos(self.config.window);
         now >= end
-            || end - now > window.saturating_add(APART_NANOS.max(window))
+            || end - now > window.saturating_add(SKEW_TOLERANCE_NANOS.max(window))
             || self.count.load(Ordering::Relaxed) >= self.config.window_calls
     }
 

@@ -46,7 +46,10 @@ impl<S, Req, X> ServiceOperation<S, Req, X> {
 impl<S: Clone, Req, X> ServiceOperation<S, Req, X> {
     /// Replaces a polled service with a clone, which releases the capacity that it reserved or requested.
     fn unready(&mut self) {
-        if let Some((service, _)) = self.made_of.as_mut().filter(|_| self.capacity != Capacity::None) {
+        if self.capacity == Capacity::None {
+            return;
+        }
+        if let Some((service, _)) = &mut self.made_of {
             let clone = service.clone();
             *service = clone;
             self.capacity = Capacity::None;
@@ -56,7 +59,10 @@ impl<S: Clone, Req, X> ServiceOperation<S, Req, X> {
 
 impl<S: Service<Req>, Req, X: RequestContext<Req>> ServiceOperation<S, Req, X> {
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
-        if let Some((service, _)) = self.made_of.as_mut().filter(|_| self.capacity != Capacity::Reserved) {
+        if self.capacity == Capacity::Reserved {
+            return Poll::Ready(Ok(()));
+        }
+        if let Some((service, _)) = &mut self.made_of {
             self.capacity = Capacity::Requested;
             ready!(service.poll_ready(cx))?;
             self.capacity = Capacity::Reserved;

@@ -1,3 +1,5 @@
+//! Drives a [`Flow`] on the calling thread.
+
 use std::task::{Context, Waker};
 use std::time::Duration;
 
@@ -73,19 +75,19 @@ impl<C: Clock> Flow<&Pipeline<C>, C> {
             next = match next {
                 Next::Over(result) => return result.map_err(|error| error.after(earlier)),
                 Next::Wait(_) => unreachable!("nothing races with a blocking call"),
-                Next::Again(at, error) => {
+                Next::Attempt(at, error) => {
                     earlier = error.or(earlier);
                     self.wait_until(at, &mut wait);
                     self.enter_attempt()
                 }
-                Next::Line => match self.look(&mut Context::from_waker(Waker::noop())) {
+                Next::Queued => match self.poll_queue(&mut Context::from_waker(Waker::noop())) {
                     Ok(next) => next,
                     Err(look_at) => {
                         release(&mut earlier);
-                        let pause = look_at.since(self.now()).clamp(LOOK_EVERY / 1_000, LOOK_EVERY);
+                        let pause = look_at.since(self.now()).clamp(POLL_INTERVAL / 1_000, POLL_INTERVAL);
                         let turn = self.now() + pause;
                         self.wait_until(turn, &mut wait);
-                        Next::Line
+                        Next::Queued
                     }
                 },
                 Next::Start(at) => {
@@ -95,9 +97,9 @@ impl<C: Clock> Flow<&Pipeline<C>, C> {
                         Err(next) => next,
                         Ok(context) => {
                             let result = op(context);
-                            self.run_on();
+                            self.note_operation_ran();
                             let verdict = judge.judge(&result);
-                            self.settle(None, result, verdict, false)
+                            self.on_result(None, result, verdict, false)
                         }
                     }
                 }
@@ -109,10 +111,10 @@ impl<C: Clock> Flow<&Pipeline<C>, C> {
         let now = self.now();
         if at > now {
             wait(at.since(now));
-            self.is_at_least(at);
+            self.advance_to(at);
         }
     }
 }
 
 /// Polling interval for a queued blocking call, which has no waker.
-const LOOK_EVERY: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);

@@ -1,3 +1,5 @@
+//! The future that drives a [`Flow`] with a timer and an async operation.
+
 #[cfg(feature = "http")]
 mod keeping;
 mod racing;
@@ -138,7 +140,7 @@ pin_project! {
     {
         // Field order is drop order: operations stop before their permits are released.
         #[pin]
-        racer: Option<Op::Future>,
+        request: Option<Op::Future>,
         hedges: Vec<Pin<Box<Op::Future>>>,
         #[pin]
         sleep: Option<C::Sleep>,
@@ -157,13 +159,14 @@ pin_project! {
 enum Phase {
     New,
     /// Waiting in a gate's queue.
-    InLine,
+    Queued,
     /// Before an attempt passes its gates.
     Pausing,
     /// Before an attempt that has passed its gates.
     Waiting,
     /// Waiting for the operation's capacity.
     Reserving,
+    /// The attempt's requests are running.
     Racing,
     /// It was over before it was first polled.
     #[cfg_attr(
@@ -186,7 +189,7 @@ where
         flow.is_once = op.is_once();
         flow.route = judge.balancer_route();
         Self {
-            racer: None,
+            request: None,
             hedges: Vec::new(),
             sleep: None,
             sleep_until: Time::MAX,
@@ -206,16 +209,16 @@ where
         let mut next = self.flow.begin();
         loop {
             next = match next {
-                Next::Again(at, _) if at <= self.flow.now() => self.flow.enter_attempt(),
+                Next::Attempt(at, _) if at <= self.flow.now() => self.flow.enter_attempt(),
                 Next::Start(at) if at <= self.flow.now() => match self.flow.start() {
                     Ok(context) => {
-                        self.racer = Some(self.op.start(context));
+                        self.request = Some(self.op.start(context));
                         self.phase = Phase::Racing;
-                        return self.flow.run_on();
+                        return self.flow.note_operation_ran();
                     }
                     Err(next) => next,
                 },
-                Next::Again(at, _) => {
+                Next::Attempt(at, _) => {
                     self.wait_unpolled(Phase::Pausing, at);
                     break;
                 }
@@ -223,8 +226,8 @@ where
                     self.wait_unpolled(Phase::Waiting, at);
                     break;
                 }
-                Next::Line => {
-                    self.phase = Phase::InLine;
+                Next::Queued => {
+                    self.phase = Phase::Queued;
                     break;
                 }
                 Next::Over(result) => {
@@ -236,7 +239,7 @@ where
             }
         }
         self.op.stand_back();
-        self.flow.let_time_pass();
+        self.flow.invalidate_time();
     }
 
     /// The error for a fallback, if an `Ok` response was classified as a failure.
@@ -244,8 +247,8 @@ where
         self.project().flow.bad_answer()
     }
 
-    /// A fallback has answered.
-    pub(crate) fn tell_of_fallback(self: Pin<&mut Self>) {
+    /// Reports that a fallback has answered.
+    pub(crate) fn report_fallback(self: Pin<&mut Self>) {
         self.project().flow.fell_back();
     }
 
@@ -317,8 +320,8 @@ where
     where
         J2: Judge<Op::Output, Op::Error>,
     {
-        let Self { racer, hedges, sleep, sleep_until, op, phase, settled, earlier, flow, .. } = self;
-        Call { racer, hedges, sleep, sleep_until, op, judge, phase, settled, earlier, flow }
+        let Self { request, hedges, sleep, sleep_until, op, phase, settled, earlier, flow, .. } = self;
+        Call { request, hedges, sleep, sleep_until, op, judge, phase, settled, earlier, flow }
     }
 
     /// Runs the call and, if it fails, a fallback, such as a [`LastGood`](crate::LastGood) lookup.
@@ -366,7 +369,7 @@ where
         };
         let other = fallback(error).await;
         if other.is_ok() {
-            call.tell_of_fallback();
+            call.report_fallback();
         }
         or_answer(other, answer)
     }
@@ -385,7 +388,7 @@ where
     ///
     /// If polled after completion.
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let polled = self.as_mut().go_on(cx);
+        let polled = self.as_mut().poll_phases(cx);
         if polled.is_pending() {
             self.project().flow.wait();
         }
@@ -401,7 +404,7 @@ where
     J: Judge<Op::Output, Op::Error>,
 {
     #[inline]
-    fn go_on(
+    fn poll_phases(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Result<Op::Output, CallError<Op::Error>>> {
@@ -409,7 +412,7 @@ where
             let mut this = self.as_mut().project();
             let next = match *this.phase {
                 Phase::New => this.flow.begin(),
-                Phase::InLine => match this.flow.look(cx) {
+                Phase::Queued => match this.flow.poll_queue(cx) {
                     Ok(next) => next,
                     Err(look_at) => {
                         if !wakes_at(&mut this.sleep, this.sleep_until, this.flow, look_at, cx) {
@@ -448,12 +451,12 @@ where
                     *this.earlier = error.or(this.earlier.take());
                     release(this.earlier);
                 }
-                Next::Line => {
+                Next::Queued => {
                     release(this.earlier);
-                    *this.phase = Phase::InLine;
+                    *this.phase = Phase::Queued;
                     set_sleep(&mut this.sleep, this.sleep_until, this.flow, Time::ZERO);
                 }
-                Next::Again(at, error) => {
+                Next::Attempt(at, error) => {
                     *this.earlier = error.or(this.earlier.take());
                     this.op.stand_back();
                     *this.phase = Phase::Pausing;

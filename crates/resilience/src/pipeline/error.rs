@@ -1,3 +1,5 @@
+//! A pipeline's error: how the last attempt ended, and why no other followed.
+
 use std::error::Error;
 use std::fmt;
 use std::time::Duration;
@@ -89,7 +91,7 @@ impl<E> CallError<E> {
     /// Attaches an earlier attempt's error.
     pub(super) fn after(mut self, earlier: Option<E>) -> Self {
         let is_last = matches!(self.last.kind, CallErrorKind::Failed(_));
-        self.last.earlier = earlier.filter(|_| !is_last);
+        self.last.earlier = if is_last { None } else { earlier };
         self
     }
 

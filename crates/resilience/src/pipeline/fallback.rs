@@ -1,3 +1,5 @@
+//! A pipeline with a fallback for all its calls.
+
 use std::fmt;
 use std::future::{Future, Ready, ready};
 use std::ops::Deref;
@@ -263,7 +265,7 @@ where
             if let Some(other) = this.other.as_mut().as_pin_mut() {
                 let other = ready!(other.poll(cx));
                 if other.is_ok() {
-                    this.call.tell_of_fallback();
+                    this.call.report_fallback();
                 }
                 return Poll::Ready(or_answer(other, this.answer.take()));
             }

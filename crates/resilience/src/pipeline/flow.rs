@@ -1,4 +1,15 @@
 //! The call state machine shared by async and blocking calls.
+//!
+//! [`Flow`] makes the decisions, and neither sleeps nor runs the operation. Each step returns a [`Next`] to its driver, which is `Call`
+//! or `call_blocking`:
+//!
+//! 1. [`Flow::begin`] passes the gates of the call.
+//! 2. [`Flow::enter_attempt`] passes the gates of an attempt. A gate can reject, delay or queue the call.
+//! 3. [`Flow::start`] gives the context with which the driver starts the operation.
+//! 4. [`Flow::on_result`] or [`Flow::on_timeout`] ends a request. The call is then over, waits for its other requests, or returns to step 2
+//!    after a backoff.
+//!
+//! A `hedge` argument is an index into the running hedges, and `None` is the original request.
 
 mod beginning;
 mod ending;
@@ -13,7 +24,7 @@ use quorate_core::{Outcome, Time};
 
 use super::cause::LastFailure;
 use super::passage::{Passage, Progress};
-use super::plan::{ATTEMPT, CALL, Plan, RACER};
+use super::plan::{ATTEMPT, CALL, Plan, REQUEST};
 use super::{CallContext, CallError, CallErrorKind, Ended, Pipeline, Verdict};
 use crate::retry::RetryState;
 use crate::route::Route;
@@ -31,11 +42,11 @@ pub(super) struct Flow<P: Deref<Target = Pipeline<C>>, C: Clock> {
     now: Time,
     is_stale: bool,
     /// Whether the operation ran since that reading. A success often needs no new one.
-    has_run_on: bool,
+    has_operation_run: bool,
     call: Passage,
     attempt: Passage,
     /// The attempt's original request.
-    racer: Passage,
+    request: Passage,
     hedges: Vec<Passage>,
     retry: RetryState,
     hedges_made: u32,
@@ -49,13 +60,13 @@ pub(super) struct Flow<P: Deref<Target = Pipeline<C>>, C: Clock> {
     /// Combined retry hints from the attempt's failed requests.
     hint: Option<Hint>,
     /// Whether an attempt may have had an effect that isn't known.
-    unknown: bool,
-    /// How the call failed, and why it wasn't retried, if its answer was judged a failure.
+    has_unknown_outcome: bool,
+    /// How the call failed, and why it wasn't retried, if an `Ok` response was classified as a failure.
     bad_answer: Option<(Failure, Option<NoRetry>)>,
     /// Whether any attempt has started; `is_running` covers the current one.
     started: bool,
     is_running: bool,
-    /// Whether what is called can be called once only.
+    /// Whether the operation can start only once.
     pub(super) is_once: bool,
     pub(super) route: Option<Route>,
     /// Set if concurrency permits are to outlive a response.
@@ -75,23 +86,23 @@ enum State {
 type Endings = [Ended; 3];
 
 /// How an attempt ended without an answer.
-pub(super) enum Tried<T, E> {
-    /// With a result that was judged a failure.
+pub(super) enum AttemptFailure<T, E> {
+    /// With a result that was classified as a failure.
     Failed(Result<T, E>),
     /// A gate refused it.
     Refused(&'static str, Rejected),
     /// Timed out after this long.
-    Cut(Duration),
+    TimedOut(Duration),
 }
 
 /// The next step for the driver.
 pub(super) enum Next<T, E> {
     /// Enter an attempt's gates at this time. Carries the previous attempt's error.
-    Again(Time, Option<E>),
+    Attempt(Time, Option<E>),
     /// Start the operation at this time.
     Start(Time),
     /// Waiting in a gate's queue.
-    Line,
+    Queued,
     /// The call is over.
     Over(Result<T, CallError<E>>),
     /// One request failed while others are in flight.
@@ -117,10 +128,10 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
             caller: Caller::default(),
             now: Time::ZERO,
             is_stale: true,
-            has_run_on: false,
+            has_operation_run: false,
             call: Passage::none(),
             attempt: Passage::none(),
-            racer: Passage::none(),
+            request: Passage::none(),
             hedges: Vec::new(),
             retry: RetryState::new(Time::MAX),
             hedges_made: 0,
@@ -129,7 +140,7 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
             lacked_capacity: false,
             is_permanent: false,
             hint: None,
-            unknown: false,
+            has_unknown_outcome: false,
             bad_answer: None,
             started: false,
             is_running: false,
@@ -148,17 +159,17 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
     /// The current time, reread if stale. It is monotonic within a call.
     #[inline]
     pub(super) fn now(&mut self) -> Time {
-        if self.is_stale || self.has_run_on {
+        if self.is_stale || self.has_operation_run {
             self.now = self.now.max(self.pipeline.clock.now());
             self.is_stale = false;
-            self.has_run_on = false;
+            self.has_operation_run = false;
         }
         self.now
     }
 
     /// Notes that the operation ran since the last clock reading.
-    pub(super) fn run_on(&mut self) {
-        self.has_run_on = true;
+    pub(super) fn note_operation_ran(&mut self) {
+        self.has_operation_run = true;
     }
 
     /// Invalidates the cached time and frees the arc-swap borrow slot before the call suspends.
@@ -171,12 +182,12 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
     }
 
     /// Invalidates the cached time.
-    pub(super) fn let_time_pass(&mut self) {
+    pub(super) fn invalidate_time(&mut self) {
         self.is_stale = true;
     }
 
     /// Advances the cached time to that of a timer that fired.
-    pub(super) fn is_at_least(&mut self, at: Time) {
+    pub(super) fn advance_to(&mut self, at: Time) {
         self.is_stale = true;
         self.now = self.now.max(at);
     }
@@ -201,13 +212,13 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
 
     /// The next hedge or timeout.
     pub(super) fn wake_at(&self, racing: bool) -> Time {
-        let ends = self.hedges.iter().map(Passage::end).chain(racing.then_some(self.racer.end));
+        let ends = self.hedges.iter().map(Passage::end).chain(racing.then_some(self.request.end));
         ends.min().unwrap_or(Time::MAX).min(self.hedge_at)
     }
 
     /// Whether the original request or the given hedge has timed out.
     pub(super) fn is_due(&mut self, hedge: Option<usize>) -> bool {
-        let end = hedge.map_or(self.racer.end, |index| self.hedges[index].end);
+        let end = hedge.map_or(self.request.end, |index| self.hedges[index].end);
         self.now() >= end
     }
 
@@ -231,11 +242,11 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         let Some(policy) = self.plan.hedge.clone() else { return self.hedge_slow_attempt(now, has_capacity) };
         let mut passage = Passage::of_hedge();
         // Check the gates first, so that a rejected hedge is not charged.
-        let entered = passage.enter(&self.plan.levels[RACER], &self.caller, now, self.attempt.end);
+        let entered = passage.enter(&self.plan.levels[REQUEST], &self.caller, now, self.attempt.end);
         let is_free = entered == Ok(Progress::Through) && passage.free_at() <= now;
         if !has_capacity || !is_free || now >= passage.end || !policy.charge(now) {
-            passage.leave(&self.plan.levels[RACER], now, Ended::NotStarted);
-            self.tell(EventKind::HedgeRefused);
+            passage.leave(&self.plan.levels[REQUEST], now, Ended::NotStarted);
+            self.emit(EventKind::HedgeRefused);
             return None;
         }
         let end = passage.end;
@@ -244,22 +255,22 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         if self.hedges_made < policy.config().hedges {
             self.hedge_at = now + policy.after(now);
         }
-        self.tell(EventKind::Hedged);
+        self.emit(EventKind::Hedged);
         Some(self.context(self.hedges_made, end))
     }
 
-    /// Handles a request's result. `others` says whether more are in flight.
-    pub(super) fn settle<T, E>(
+    /// Handles a request's result. `has_other_requests` says whether more are in flight.
+    pub(super) fn on_result<T, E>(
         &mut self,
         hedge: Option<usize>,
         result: Result<T, E>,
         verdict: Verdict,
-        others: bool,
+        has_other_requests: bool,
     ) -> Next<T, E> {
         // Skip the clock read for an immediate success if nothing measures latency.
-        let is_dated = verdict != Verdict::Success || self.plan.measures_now();
-        self.is_stale |= is_dated;
-        self.has_run_on &= is_dated || self.plan.dates;
+        let needs_time = verdict != Verdict::Success || self.plan.measures_latency_now();
+        self.is_stale |= needs_time;
+        self.has_operation_run &= needs_time || self.plan.needs_end_time;
         let now = self.now();
         let mut failure = match verdict {
             Verdict::Success | Verdict::Neither => {
@@ -268,20 +279,20 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
             }
             Verdict::Failure(failure) => failure,
         };
-        self.unknown |= failure.outcome() == Outcome::Unknown;
+        self.has_unknown_outcome |= failure.outcome() == Outcome::Unknown;
         let endings = if failure.is_own_rejection() {
             [Ended::Abandoned; 3]
         } else if failure.is_for_load() {
             [Ended::Overload; 3]
-        } else if self.has_kept_to_its_end(hedge, now, &failure) {
+        } else if self.failed_at_deadline(hedge, now, &failure) {
             failure = failure.marked_as_timeout();
-            self.run_out_of_time(hedge, now, others)
+            self.report_timeout(hedge, now, has_other_requests)
         } else if failure.is_timeout() {
             [Ended::TimedOut; 3]
         } else {
             [Ended::Failure; 3]
         };
-        self.leave_failed(hedge, now, endings[RACER], &failure);
+        self.leave_failed(hedge, now, endings[REQUEST], &failure);
         if let Some(hint) = failure.hint() {
             // The hint applies to the whole attempt, so send no more hedges.
             self.hint = Some(self.hint.map_or(hint, |before| before.and(hint)));
@@ -292,43 +303,45 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
             self.is_permanent = true;
             self.stop_hedging();
         }
-        if others {
+        if has_other_requests {
             self.replace_failed_attempt(now, &failure);
             return Next::Wait(result.err());
         }
-        self.failed_attempt(Tried::Failed(result), failure, endings)
+        self.failed_attempt(AttemptFailure::Failed(result), failure, endings)
     }
 
-    /// Handles a request's timeout. `others` says whether more are in flight.
-    pub(super) fn cut<T, E>(&mut self, hedge: Option<usize>, others: bool) -> Next<T, E> {
+    /// Handles a request's timeout. `has_other_requests` says whether more are in flight.
+    pub(super) fn on_timeout<T, E>(&mut self, hedge: Option<usize>, has_other_requests: bool) -> Next<T, E> {
         let now = self.now();
-        self.unknown = true;
-        let waited = now.since(self.racer(hedge).began);
-        let endings = self.run_out_of_time(hedge, now, others);
-        self.leave_failed(hedge, now, endings[RACER], &Failure::timeout());
-        if others {
+        self.has_unknown_outcome = true;
+        let waited = now.since(self.request(hedge).began);
+        let endings = self.report_timeout(hedge, now, has_other_requests);
+        self.leave_failed(hedge, now, endings[REQUEST], &Failure::timeout());
+        if has_other_requests {
             return Next::Wait(None);
         }
-        self.failed_attempt(Tried::Cut(waited), Failure::timeout(), endings)
+        self.failed_attempt(AttemptFailure::TimedOut(waited), Failure::timeout(), endings)
     }
 
-    fn racer(&self, hedge: Option<usize>) -> &Passage {
-        hedge.map_or(&self.racer, |index| &self.hedges[index])
+    fn request(&self, hedge: Option<usize>) -> &Passage {
+        hedge.map_or(&self.request, |index| &self.hedges[index])
     }
 
-    fn leave_racer(&mut self, hedge: Option<usize>, now: Time, ended: Ended) {
-        let level = &self.plan.levels[RACER];
+    fn leave_request(&mut self, hedge: Option<usize>, now: Time, ended: Ended) {
+        let level = &self.plan.levels[REQUEST];
         match hedge {
-            None => self.racer.leave(level, now, ended),
+            None => self.request.leave(level, now, ended),
             Some(index) => self.hedges.swap_remove(index).leave(level, now, ended),
         }
     }
 
-    fn leave_rest(&mut self, now: Time, ended: Ended) {
-        let level = &self.plan.levels[RACER];
-        self.racer.leave(level, now, ended);
+    fn leave_other_requests(&mut self, now: Time, ended: Ended) {
+        let level = &self.plan.levels[REQUEST];
+        self.request.leave(level, now, ended);
         if !self.hedges.is_empty() {
-            self.hedges.drain(..).for_each(|mut passage| passage.leave(level, now, ended));
+            for mut passage in self.hedges.drain(..) {
+                passage.leave(level, now, ended);
+            }
         }
     }
 
@@ -357,14 +370,15 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         }
     }
 
-    /// A fallback has answered, after however long.
+    /// Reports that a fallback has answered. The fallback may have taken any time.
     pub(super) fn fell_back(&mut self) {
         self.is_stale = true;
         self.now();
-        self.tell(EventKind::FellBack);
+        self.emit(EventKind::FellBack);
     }
 
-    pub(super) fn tell(&self, kind: EventKind) {
+    /// Sends an event to the observer.
+    pub(super) fn emit(&self, kind: EventKind) {
         if let Some(observer) = &self.plan.observer {
             let took = self.now.since(self.call.entered());
             observer.observe(&Event { at: self.now, policy: &self.pipeline.name, took, kind });
@@ -381,9 +395,9 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Drop for Flow<P, C> {
         self.is_stale = true;
         let now = self.now();
         // An attempt still delayed by its gates has not started, even if earlier ones did.
-        self.leave_rest(now, ended(self.is_running));
+        self.leave_other_requests(now, ended(self.is_running));
         self.attempt.leave(&self.plan.levels[ATTEMPT], now, ended(self.is_running));
         self.call.leave(&self.plan.levels[CALL], now, ended(self.started));
-        self.tell(EventKind::Cancelled);
+        self.emit(EventKind::Cancelled);
     }
 }

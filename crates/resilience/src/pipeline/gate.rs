@@ -1,3 +1,5 @@
+//! The interface between a pipeline and its admission policies, and its implementations for most policies of this crate.
+
 use std::task::Context;
 use std::time::Duration;
 

@@ -1,11 +1,11 @@
-//! The gates of a level that a call has passed.
+//! A call's progress through the gates of one level, and the tickets that it must return to them.
 
 use std::task::Context;
 use std::time::Duration;
 
 use quorate_core::Time;
 
-use super::plan::{GATES_MAX, Level};
+use super::plan::{GATES_MAX, GateStage, Level};
 use super::{Ended, gate::Pass, gate::Turn};
 use crate::{Caller, Rejected, RejectedBy};
 
@@ -20,17 +20,23 @@ pub(super) struct Passage {
     pub(super) began: Time,
     /// The effective deadline.
     pub(super) end: Time,
+    /// How many gates have admitted the call, and must be released.
     passed: u8,
     /// One-based index of the last gate that delayed the call; zero if none did.
-    held_by: u8,
-    is_in_line: bool,
+    delayed_by: u8,
+    is_queued: bool,
     /// Whether it may queue. Hedges may not.
     may_wait: bool,
     /// Whether `end` comes from this level's own timeout.
     pub(super) has_own_end: bool,
 }
 
-pub(super) type Refusal = (&'static str, Rejected);
+/// A rejection, with the name of the stage that made it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Refusal {
+    pub(super) stage: &'static str,
+    pub(super) rejected: Rejected,
+}
 
 /// How far a call is in its level.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -38,7 +44,7 @@ pub(super) enum Progress {
     /// It has passed all gates, and goes on when the last of them [lets it](Passage::free_at).
     Through,
     /// Queued; poll again by this time.
-    InLine(Time),
+    Queued(Time),
 }
 
 impl Passage {
@@ -50,8 +56,8 @@ impl Passage {
             began: Time::ZERO,
             end: Time::MAX,
             passed: 0,
-            held_by: 0,
-            is_in_line: false,
+            delayed_by: 0,
+            is_queued: false,
             may_wait: true,
             has_own_end: false,
         }
@@ -61,7 +67,7 @@ impl Passage {
         Self { may_wait: false, ..Self::none() }
     }
 
-    /// Passes the gates of its level, or none.
+    /// Asks each gate of the level for admission. If one rejects the call, the earlier ones are released.
     #[inline]
     pub(super) fn enter(
         &mut self,
@@ -73,30 +79,30 @@ impl Passage {
         self.entered = now;
         self.began = now;
         self.free_at = now;
-        self.held_by = 0;
+        self.delayed_by = 0;
         if level.is_empty() {
             self.end = outer_end;
             self.has_own_end = false;
             return Ok(Progress::Through);
         }
-        self.go_through(level, caller, now, outer_end)
+        self.pass_remaining(level, caller, now, outer_end)
     }
 
     /// Passes the gates that are left.
-    fn go_through(
+    fn pass_remaining(
         &mut self,
         level: &Level,
         caller: &Caller,
         now: Time,
         outer_end: Time,
     ) -> Result<Progress, Refusal> {
-        while let Some((name, gate, has_line)) = level.gates.get(self.gate()) {
-            let entered = if *has_line && self.may_wait {
-                match gate.line_up(now, caller, self.line_end(level, outer_end)) {
+        while let Some(GateStage { name, gate, has_queue }) = level.gates.get(self.next_gate()) {
+            let entered = if *has_queue && self.may_wait {
+                match gate.line_up(now, caller, self.queue_deadline(level, outer_end)) {
                     Ok(Turn::Come(pass)) => Ok(pass),
                     Ok(Turn::Waits { ticket, look_at }) => {
-                        self.line_up(ticket);
-                        return Ok(Progress::InLine(look_at));
+                        self.note_queued(ticket);
+                        return Ok(Progress::Queued(look_at));
                     }
                     Err(rejected) => Err(rejected),
                 }
@@ -107,7 +113,7 @@ impl Passage {
                 Ok(pass) => self.pass(pass, now),
                 Err(rejected) => {
                     self.leave(level, now, Ended::NotStarted);
-                    return Err((name, rejected));
+                    return Err(Refusal { stage: name, rejected });
                 }
             }
         }
@@ -117,31 +123,31 @@ impl Passage {
 
     #[inline]
     fn pass(&mut self, Pass { ticket, wait }: Pass, now: Time) {
-        self.tickets[self.gate()] = ticket;
+        self.tickets[self.next_gate()] = ticket;
         self.passed += 1;
         if wait > Duration::ZERO {
-            self.held_by = self.passed;
+            self.delayed_by = self.passed;
             self.free_at = self.free_at.max(now + wait);
         }
     }
 
-    /// Which gate is next.
+    /// The index of the next gate.
     #[inline]
-    fn gate(&self) -> usize {
+    fn next_gate(&self) -> usize {
         usize::from(self.passed)
     }
 
-    fn line_up(&mut self, ticket: u64) {
-        self.tickets[self.gate()] = ticket;
-        self.is_in_line = true;
+    fn note_queued(&mut self, ticket: u64) {
+        self.tickets[self.next_gate()] = ticket;
+        self.is_queued = true;
     }
 
-    pub(super) fn is_in_line(&self) -> bool {
-        self.is_in_line
+    pub(super) fn is_queued(&self) -> bool {
+        self.is_queued
     }
 
     /// Polls the wait queue and continues if admitted.
-    pub(super) fn look(
+    pub(super) fn poll_queue(
         &mut self,
         level: &Level,
         caller: &Caller,
@@ -149,11 +155,12 @@ impl Passage {
         outer_end: Time,
         context: &mut Context<'_>,
     ) -> Result<Progress, Refusal> {
-        let Some((name, gate, _)) = level.gates.get(self.gate()).filter(|_| self.is_in_line) else {
-            return self.go_through(level, caller, now, outer_end);
+        let GateStage { name, gate, .. } = match level.gates.get(self.next_gate()) {
+            Some(stage) if self.is_queued => stage,
+            _ => return self.pass_remaining(level, caller, now, outer_end),
         };
-        let ticket = self.tickets[self.gate()];
-        let end = self.line_end(level, outer_end);
+        let ticket = self.tickets[self.next_gate()];
+        let end = self.queue_deadline(level, outer_end);
         let turn = if now < end {
             gate.look(ticket, now, context)
         } else {
@@ -162,39 +169,41 @@ impl Passage {
         };
         match turn {
             Ok(Turn::Waits { ticket, look_at }) => {
-                self.line_up(ticket);
-                Ok(Progress::InLine(look_at.min(end)))
+                self.note_queued(ticket);
+                Ok(Progress::Queued(look_at.min(end)))
             }
             Ok(Turn::Come(pass)) => {
-                self.is_in_line = false;
+                self.is_queued = false;
                 self.pass(pass, now);
                 if now > self.entered {
-                    self.held_by = self.passed;
+                    self.delayed_by = self.passed;
                     self.free_at = self.free_at.max(now);
                 }
-                self.go_through(level, caller, now, outer_end)
+                self.pass_remaining(level, caller, now, outer_end)
             }
             Err(rejected) => {
-                self.is_in_line = false;
+                self.is_queued = false;
                 self.leave(level, now, Ended::NotStarted);
-                Err((name, rejected))
+                Err(Refusal { stage: name, rejected })
             }
         }
     }
 
     /// The deadline for waiting at the next gate.
-    fn line_end(&self, level: &Level, outer_end: Time) -> Time {
-        level.line_end(self.gate(), self.held_by.into(), self.entered, self.free_at).min(outer_end)
+    fn queue_deadline(&self, level: &Level, outer_end: Time) -> Time {
+        level
+            .queue_deadline(self.next_gate(), self.delayed_by.into(), self.entered, self.free_at)
+            .min(outer_end)
     }
 
     /// Resumes after a wait. The wait is not server latency, but counts towards timeouts outside the delaying gate.
-    pub(super) fn go_on(&mut self, level: &Level, now: Time, outer_end: Time) {
+    pub(super) fn resume(&mut self, level: &Level, now: Time, outer_end: Time) {
         self.began = now;
-        self.set_end(level, if self.held_by == 0 { self.entered } else { now }, outer_end);
+        self.set_end(level, if self.delayed_by == 0 { self.entered } else { now }, outer_end);
     }
 
-    fn set_end(&mut self, level: &Level, went_on: Time, outer_end: Time) {
-        let own = level.end(self.held_by.into(), self.entered, went_on);
+    fn set_end(&mut self, level: &Level, resumed: Time, outer_end: Time) {
+        let own = level.end(self.delayed_by.into(), self.entered, resumed);
         self.has_own_end = own <= outer_end && own != Time::MAX;
         self.end = own.min(outer_end);
     }
@@ -202,17 +211,17 @@ impl Passage {
     /// Leaves the wait queue, then releases the gates in reverse order.
     #[inline]
     pub(super) fn leave(&mut self, level: &Level, now: Time, ended: Ended) {
-        if self.passed > 0 || self.is_in_line {
+        if self.passed > 0 || self.is_queued {
             self.leave_all(level, now, ended);
         }
     }
 
     fn leave_all(&mut self, level: &Level, now: Time, ended: Ended) {
-        if std::mem::take(&mut self.is_in_line) {
-            level.gates[self.gate()].1.step_out(self.tickets[self.gate()], now);
+        if std::mem::take(&mut self.is_queued) {
+            level.gates[self.next_gate()].gate.step_out(self.tickets[self.next_gate()], now);
         }
         for index in (0..usize::from(std::mem::take(&mut self.passed))).rev() {
-            level.gates[index].1.leave(self.tickets[index], self.began, now, ended);
+            level.gates[index].gate.leave(self.tickets[index], self.began, now, ended);
         }
     }
 
@@ -226,7 +235,7 @@ impl Passage {
         kept: &mut super::kept::KeptPasses,
     ) {
         for index in (0..usize::from(std::mem::take(&mut self.passed))).rev() {
-            kept.offer(&level.gates[index].1, self.tickets[index], self.began, now, ended);
+            kept.offer(&level.gates[index].gate, self.tickets[index], self.began, now, ended);
         }
     }
 

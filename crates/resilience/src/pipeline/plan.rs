@@ -1,4 +1,8 @@
-//! Stages, checked and sorted.
+//! Validates the stages, and sorts them into three levels.
+//!
+//! A call consists of attempts, one after the other. An attempt consists of concurrent requests: the original and its hedges. The
+//! stages before the retry stage apply to the [`CALL`], those between it and the hedge stage to each [`ATTEMPT`], and the rest to each
+//! [`REQUEST`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,11 +46,11 @@ pub(super) struct Plan {
     /// The distinct budgets that a call credits.
     pub(super) budgets: Vec<Budget>,
     /// Whether any stage measures how long calls take.
-    pub(super) measures: bool,
+    pub(super) measures_latency: bool,
     /// Breakers that may start measuring latency after reconfiguration.
     breakers: Vec<Arc<dyn Gate>>,
-    /// Whether any stage needs to know when a call has ended, even if it went well.
-    pub(super) dates: bool,
+    /// Whether any stage needs to know when a call has ended, even if it succeeded.
+    pub(super) needs_end_time: bool,
     pub(super) observer: Option<Arc<dyn Observer>>,
     pub(super) names: Vec<&'static str>,
     pub(super) warnings: Vec<StageWarning>,
@@ -57,17 +61,29 @@ pub(super) const CALL: usize = 0;
 /// Each attempt, with its hedges.
 pub(super) const ATTEMPT: usize = 1;
 /// Each concurrent request: the original or a hedge.
-pub(super) const RACER: usize = 2;
+pub(super) const REQUEST: usize = 2;
 
-/// The stages that are applied equally often.
+/// The stages that apply to each call, to each attempt, or to each request.
 #[derive(Default)]
 pub(super) struct Level {
-    /// Name, gate, and whether it has a wait queue.
-    pub(super) gates: Vec<(&'static str, Arc<dyn Gate>, bool)>,
-    /// Timeouts, each with the number of gates outside it.
-    pub(super) limits: Vec<(usize, Limit)>,
-    /// The shortest of them, in nanoseconds, if all are fixed.
+    /// The admission policies, outermost first.
+    pub(super) gates: Vec<GateStage>,
+    pub(super) timeouts: Vec<TimeoutStage>,
+    /// The shortest timeout, in nanoseconds, if all are fixed.
     shortest: Option<u64>,
+}
+
+pub(super) struct GateStage {
+    pub(super) name: &'static str,
+    pub(super) gate: Arc<dyn Gate>,
+    /// Caches [`Gate::has_line`].
+    pub(super) has_queue: bool,
+}
+
+pub(super) struct TimeoutStage {
+    /// How many of the level's gates come before it. A wait at one of those does not count towards this timeout.
+    gates_outside: usize,
+    limit: Limit,
 }
 
 pub(super) const GATES_MAX: usize = 6;
@@ -91,50 +107,53 @@ impl Plan {
             retry: None,
             hedge: None,
             budgets: Vec::new(),
-            measures: false,
+            measures_latency: false,
             breakers: Vec::new(),
-            dates: stages.observer.is_some(),
+            needs_end_time: stages.observer.is_some(),
             observer: stages.observer,
             names,
             warnings,
         };
-        plan.measures = plan.observer.as_ref().is_some_and(|observer| observer.measures_time());
+        plan.measures_latency = plan.observer.as_ref().is_some_and(|observer| observer.measures_time());
         let mut level = CALL;
         let hedged = stages.stages.iter().any(|stage| matches!(stage, Stage::Hedge(_)));
         for stage in stages.stages {
             match stage {
                 Stage::Gate { name, gate } => {
                     if gate.measures_time() {
-                        plan.measures = true;
+                        plan.measures_latency = true;
                     } else if gate.kind() == GateKind::Breaker {
                         plan.breakers.push(gate.clone());
                     }
-                    plan.dates |= gate.dates_successes();
-                    let has_line = gate.has_line();
-                    plan.levels[level].gates.push((name, gate, has_line));
+                    plan.needs_end_time |= gate.dates_successes();
+                    let has_queue = gate.has_line();
+                    plan.levels[level].gates.push(GateStage { name, gate, has_queue });
                 }
                 Stage::Timeout(limit) => {
-                    plan.measures |= matches!(limit, Limit::Adaptive(_));
-                    let outside = plan.levels[level].gates.len();
-                    plan.levels[level].limits.push((outside, limit));
+                    plan.measures_latency |= matches!(limit, Limit::Adaptive(_));
+                    let gates_outside = plan.levels[level].gates.len();
+                    plan.levels[level].timeouts.push(TimeoutStage { gates_outside, limit });
                 }
                 Stage::Retry(policy) => {
                     plan.deposit_into(policy.budget());
                     plan.enforce_total(policy.config().total);
-                    let is_said = !stages.idempotent || policy.is_idempotent();
-                    let policy = if is_said { policy } else { Arc::new((*policy).clone().idempotent()) };
+                    let needs_idempotent = stages.idempotent && !policy.is_idempotent();
+                    let policy =
+                        if needs_idempotent { Arc::new((*policy).clone().idempotent()) } else { policy };
                     plan.retry = Some(policy);
-                    level = if hedged { ATTEMPT } else { RACER };
+                    level = if hedged { ATTEMPT } else { REQUEST };
                 }
                 Stage::Hedge(policy) => {
                     plan.deposit_into(policy.budget());
-                    plan.measures = true;
+                    plan.measures_latency = true;
                     plan.hedge = Some(policy);
-                    level = RACER;
+                    level = REQUEST;
                 }
             }
         }
-        plan.levels.iter_mut().for_each(Level::find_shortest);
+        for level in &mut plan.levels {
+            level.find_shortest();
+        }
         plan
     }
 
@@ -142,21 +161,23 @@ impl Plan {
     fn enforce_total(&mut self, total: Duration) {
         let is_chosen = total != RetryConfig::default().total;
         let call = &mut self.levels[CALL];
-        if is_chosen && call.limits.iter().all(|(_, limit)| limit.bounds().0 > total) {
-            call.limits.push((call.gates.len(), Limit::Fixed(total)));
+        if is_chosen && call.timeouts.iter().all(|timeout| timeout.limit.longest() > total) {
+            call.timeouts.push(TimeoutStage { gates_outside: call.gates.len(), limit: Limit::Fixed(total) });
         }
     }
 
-    /// Whether any stage measures now how long calls take.
+    /// Whether any stage measures latency at present.
     #[inline]
-    pub(super) fn measures_now(&self) -> bool {
-        self.measures || self.breakers.iter().any(|breaker| breaker.measures_time())
+    pub(super) fn measures_latency_now(&self) -> bool {
+        self.measures_latency || self.breakers.iter().any(|breaker| breaker.measures_time())
     }
 
     /// Reports the warnings to the observer.
     pub(super) fn warn(&self, name: &str) {
         if let Some(observer) = &self.observer {
-            self.warnings.iter().for_each(|warning| observer.warn(name, *warning));
+            for warning in &self.warnings {
+                observer.warn(name, *warning);
+            }
         }
     }
 
@@ -170,44 +191,49 @@ impl Plan {
 
 impl Level {
     fn find_shortest(&mut self) {
-        let nanos = |(_, limit): &(usize, Limit)| match limit {
+        let nanos = |stage: &TimeoutStage| match &stage.limit {
             Limit::Fixed(timeout) => Some(clock::nanos(*timeout)),
             Limit::Adaptive(_) => None,
         };
-        self.shortest = self.limits.iter().try_fold(u64::MAX, |least, limit| Some(least.min(nanos(limit)?)));
+        self.shortest =
+            self.timeouts.iter().try_fold(u64::MAX, |least, stage| Some(least.min(nanos(stage)?)));
     }
 
     #[inline]
     pub(super) fn is_empty(&self) -> bool {
-        self.gates.is_empty() && self.limits.is_empty()
+        self.gates.is_empty() && self.timeouts.is_empty()
     }
 
-    /// The level's deadline. Timeouts outside the delaying gate run from `entered`, the others from `went_on`.
+    /// The level's deadline. Timeouts outside the delaying gate run from `entered`, the others from `resumed`.
     #[inline]
-    pub(super) fn end(&self, held_by: usize, entered: Time, went_on: Time) -> Time {
+    pub(super) fn end(&self, delayed_by: usize, entered: Time, resumed: Time) -> Time {
         match self.shortest {
-            Some(nanos) if held_by == 0 => Time::from_nanos(went_on.as_nanos().saturating_add(nanos)),
-            _ => self.first_end(held_by, entered, went_on),
+            Some(nanos) if delayed_by == 0 => Time::from_nanos(resumed.as_nanos().saturating_add(nanos)),
+            _ => self.first_end(delayed_by, entered, resumed),
         }
     }
 
-    fn first_end(&self, held_by: usize, entered: Time, went_on: Time) -> Time {
-        let from = |outside| if outside < held_by { entered } else { went_on };
-        let ends = self.limits.iter().map(|(outside, limit)| limit.end(from(*outside)));
+    fn first_end(&self, delayed_by: usize, entered: Time, resumed: Time) -> Time {
+        let ends = self.timeouts.iter().map(|timeout| timeout.end(delayed_by, entered, resumed));
         ends.min().unwrap_or(Time::MAX)
     }
 
     /// The deadline for waiting at `gate`. Timeouts inside it have not started yet.
-    pub(super) fn line_end(&self, gate: usize, held_by: usize, entered: Time, went_on: Time) -> Time {
-        let from = |outside| if outside < held_by { entered } else { went_on };
-        let outside = self.limits.iter().filter(|(outside, _)| *outside <= gate);
-        outside.map(|(outside, limit)| limit.end(from(*outside))).min().unwrap_or(Time::MAX)
+    pub(super) fn queue_deadline(
+        &self,
+        gate: usize,
+        delayed_by: usize,
+        entered: Time,
+        resumed: Time,
+    ) -> Time {
+        let outside = self.timeouts.iter().filter(|timeout| timeout.gates_outside <= gate);
+        outside.map(|timeout| timeout.end(delayed_by, entered, resumed)).min().unwrap_or(Time::MAX)
     }
 
     /// Records a latency in this level's adaptive timeouts.
     pub(super) fn record(&self, now: Time, took: Duration) {
-        for (_, limit) in &self.limits {
-            if let Limit::Adaptive(timeout) = limit {
+        for stage in &self.timeouts {
+            if let Limit::Adaptive(timeout) = &stage.limit {
                 timeout.record(now, took);
             }
         }
@@ -215,11 +241,18 @@ impl Level {
 
     /// Records an expiry in this level's adaptive timeouts.
     pub(super) fn record_cut(&self, now: Time, waited: Duration) {
-        for (_, limit) in &self.limits {
-            if let Limit::Adaptive(timeout) = limit {
+        for stage in &self.timeouts {
+            if let Limit::Adaptive(timeout) = &stage.limit {
                 timeout.record_cut(now, waited);
             }
         }
+    }
+}
+
+impl TimeoutStage {
+    /// This timeout's deadline, as in [`Level::end`].
+    fn end(&self, delayed_by: usize, entered: Time, resumed: Time) -> Time {
+        self.limit.end(if self.gates_outside < delayed_by { entered } else { resumed })
     }
 }
 
@@ -232,15 +265,22 @@ impl Limit {
         }
     }
 
-    /// The maximum and minimum timeout.
-    fn bounds(&self) -> (Duration, Duration) {
+    fn longest(&self) -> Duration {
         match self {
-            Self::Fixed(timeout) => (*timeout, *timeout),
-            Self::Adaptive(timeout) => (timeout.config().most, timeout.config().least),
+            Self::Fixed(timeout) => *timeout,
+            Self::Adaptive(timeout) => timeout.config().most,
+        }
+    }
+
+    fn shortest(&self) -> Duration {
+        match self {
+            Self::Fixed(timeout) => *timeout,
+            Self::Adaptive(timeout) => timeout.config().least,
         }
     }
 }
 
+/// Rejects stages that are unsafe or could never take effect.
 fn check(stages: &Stages) -> Result<(), StageError> {
     let mut retry = None;
     let mut hedge = None;
@@ -261,7 +301,8 @@ fn check(stages: &Stages) -> Result<(), StageError> {
                 }
             }
             Stage::Timeout(limit) => {
-                let (longest, shortest) = limit.bounds();
+                let longest = limit.longest();
+                let shortest = limit.shortest();
                 if shortest.is_zero() {
                     return Err(StageError::TimeoutZero);
                 }
@@ -300,6 +341,7 @@ fn check(stages: &Stages) -> Result<(), StageError> {
     Ok(())
 }
 
+/// Finds stages that work, but probably not as intended.
 fn warnings(stages: &Stages) -> Vec<StageWarning> {
     let retry = stages.stages.iter().position(|stage| matches!(stage, Stage::Retry(_)));
     let (outside, inside) = stages.stages.split_at(retry.unwrap_or(0));
@@ -309,7 +351,7 @@ fn warnings(stages: &Stages) -> Vec<StageWarning> {
     let timed = |stages: &[Stage]| stages.iter().any(|stage| matches!(stage, Stage::Timeout(_)));
     let shortest = |stages: &[Stage]| {
         let timeouts = stages.iter().filter_map(|stage| match stage {
-            Stage::Timeout(limit) => Some(limit.bounds().0),
+            Stage::Timeout(limit) => Some(limit.longest()),
             _ => None,
         });
         timeouts.min()

@@ -1,3 +1,5 @@
+//! Pipelines by name.
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, PoisonError, RwLock};

@@ -96,6 +96,6 @@ where
         return false;
     }
     sleep.set(None);
-    flow.is_at_least(until);
+    flow.advance_to(until);
     true
 }

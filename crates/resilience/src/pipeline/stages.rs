@@ -1,3 +1,5 @@
+//! The builder for a pipeline's list of policies, and the mistakes that such a list can have.
+
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;

@@ -13,7 +13,7 @@ use std::time::Duration;
 use quorate_core::Time;
 
 use super::quotas::{EPOCH_MASK, LatestGrant, OnQuotaChange, QuotaTicks, Quotas};
-use crate::sync::{AtomicU64, Lost, Ordering};
+use crate::sync::{AtomicU64, Ordering, SpinBackoff};
 use crate::{Rejected, RejectedBy};
 
 /// The theoretical arrival time in wrapping quota ticks, tagged with the quota's epoch.
@@ -105,7 +105,7 @@ impl Cell {
             if self.0.compare_exchange(word, next, Ordering::AcqRel, Ordering::Relaxed).is_ok() {
                 return Ok(next);
             }
-            let _ = Lost::default().wait();
+            let _ = SpinBackoff::default().wait();
         } else if arrival & EPOCH_MASK == 0 && arrival != NEVER_USED && used <= quota.burst_ticks() {
             // Under overload, most checks end here.
             return Err(limited(quota, used - quota.tolerance(), context.lag));
@@ -122,7 +122,7 @@ impl Cell {
         permits: u32,
         max_wait: Duration,
     ) -> Result<Grant, Rejected> {
-        let mut lost = Lost::default();
+        let mut backoff = SpinBackoff::default();
         loop {
             let word = self.0.load(Ordering::Acquire);
             // Loaded after the word, so that they are not older.
@@ -146,7 +146,7 @@ impl Cell {
                     let wait = if wait == 0 { Duration::ZERO } else { quota.time_of(wait) };
                     return Ok(Grant { wait, word: next });
                 }
-                Err(_) => lost = lost.wait(),
+                Err(_) => backoff = backoff.wait(),
             }
         }
     }

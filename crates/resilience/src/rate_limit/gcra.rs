@@ -11,7 +11,7 @@ use super::paced::PacedQueue;
 use super::quotas::{LatestGrant, OnQuotaChange, Quotas};
 use crate::Rejected;
 use crate::clock::tick::Reading;
-use crate::sync::{Apart, Mutex, hold};
+use crate::sync::{CachePadded, Mutex, hold};
 
 /// A rate limiter with bursts, using the generic cell rate algorithm (GCRA; ITU-T I.371), equivalent to a token bucket.
 ///
@@ -32,7 +32,7 @@ use crate::sync::{Apart, Mutex, hold};
 /// and its quota are on separate cache lines.
 #[doc(alias("rate limit", "rate_limit", "GCRA", "token bucket", "leaky bucket"))]
 pub struct RateLimiter {
-    state: Apart<State>,
+    state: CachePadded<State>,
     quotas: Quotas,
 }
 
@@ -47,7 +47,7 @@ struct State {
 impl RateLimiter {
     /// Creates a limiter with its full burst available.
     pub fn new(quota: Quota) -> Self {
-        Self { state: Apart::default(), quotas: Quotas::new(quota, OnQuotaChange::KeepPermits) }
+        Self { state: CachePadded::default(), quotas: Quotas::new(quota, OnQuotaChange::KeepPermits) }
     }
 
     /// Takes one permit at the system's current time, without waiting.

@@ -7,7 +7,7 @@ use quorate_core::Time;
 
 use super::sliding::in_range;
 use crate::clock::nanos;
-use crate::clock::step::{APART_NANOS, GoneBack};
+use crate::clock::step::{SKEW_TOLERANCE_NANOS, StepOffset};
 use crate::sync::{AtomicU64, Ordering};
 use crate::{ConfigError, Rejected, RejectedBy};
 
@@ -40,7 +40,7 @@ use crate::{ConfigError, Rejected, RejectedBy};
 pub struct SlidingLog {
     /// Nanoseconds.
     window: u64,
-    gone_back: GoneBack,
+    step_offset: StepOffset,
     /// How many permits were ever granted.
     head: AtomicU64,
     /// The moment of each of the last permits, and in the lowest bit whether the lap that it was written in is even.
@@ -59,7 +59,7 @@ impl SlidingLog {
             ("window", window.into(), "1 ms to a day", in_range(window)),
         ])?;
         let slots = (0..limit).map(|_| AtomicU64::new(0)).collect();
-        Ok(Self { window: nanos(window), gone_back: GoneBack::default(), head: AtomicU64::new(0), slots })
+        Ok(Self { window: nanos(window), step_offset: StepOffset::default(), head: AtomicU64::new(0), slots })
     }
 
     /// Takes one permit, without waiting.
@@ -85,7 +85,8 @@ impl SlidingLog {
                 continue;
             }
             let newest = moment(newest).unwrap_or(0);
-            let here = self.gone_back.go_on(now, newest, self.window.max(APART_NANOS)).min(MOMENT_MAX);
+            let here =
+                self.step_offset.adjust(now, newest, self.window.max(SKEW_TOLERANCE_NANOS)).min(MOMENT_MAX);
             let now_or_newest = here.max(newest);
             let free_at = moment(oldest).map_or(0, |at| at.saturating_add(self.window));
             if now_or_newest < free_at {

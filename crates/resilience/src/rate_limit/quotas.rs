@@ -9,7 +9,7 @@ use quorate_core::Time;
 
 use super::Quota;
 use crate::clock;
-use crate::clock::step::{APART_NANOS, GoneBack};
+use crate::clock::step::{SKEW_TOLERANCE_NANOS, StepOffset};
 use crate::clock::tick::{self, Reading, TICK_MAX_NANOS};
 use crate::sync::{AtomicU64, Mutex, MutexGuard, Ordering, hold};
 
@@ -18,7 +18,7 @@ use crate::sync::{AtomicU64, Mutex, MutexGuard, Ordering, hold};
 /// A cell's low bits hold its quota's epoch, so one compare-and-swap also detects a quota change.
 pub(super) struct Quotas {
     epoch: AtomicU64,
-    gone_back: GoneBack,
+    step_offset: StepOffset,
     slots: [QuotaTicks; EPOCHS as usize],
     quota: Mutex<Quota>,
     /// Whether a fully refilled cell gets the new burst after a quota change, or keeps its permit count.
@@ -74,7 +74,7 @@ impl Quotas {
     pub(super) fn new(quota: Quota, on_change: OnQuotaChange) -> Self {
         let quotas = Self {
             epoch: AtomicU64::new(0),
-            gone_back: GoneBack::default(),
+            step_offset: StepOffset::default(),
             slots: Default::default(),
             quota: Mutex::new(quota),
             on_change,
@@ -113,16 +113,16 @@ impl Quotas {
     /// Call it after loading the cell.
     #[inline]
     pub(super) fn moment(&self, newest: &LatestGrant, now: Time) -> u64 {
-        let so_far = self.gone_back.so_far();
+        let offset = self.step_offset.nanos();
         let newest = newest.0.load(Ordering::Relaxed);
-        let moment = now.as_nanos().wrapping_add(so_far);
+        let moment = now.as_nanos().wrapping_add(offset);
         // Compare in wrapping order.
         let behind = newest.wrapping_sub(moment);
         if behind as i64 <= 0 {
             return moment;
         }
-        if behind > APART_NANOS {
-            self.gone_back.add(so_far, behind);
+        if behind > SKEW_TOLERANCE_NANOS {
+            self.step_offset.add(offset, behind);
         }
         newest
     }
@@ -141,7 +141,7 @@ impl Quotas {
 
     /// Adjusted time without clamping.
     pub(super) fn read(&self, now: Time) -> u64 {
-        self.gone_back.moment(now)
+        self.step_offset.moment(now)
     }
 
     /// The quota that a word was written under.
@@ -225,7 +225,7 @@ impl QuotaTicks {
     /// Maximum distance of a valid arrival from now: burst, reservations and skew tolerance.
     #[inline]
     pub(super) fn arrival_distance_max(&self) -> u64 {
-        self.burst_ticks() + self.reserved_max() + APART_NANOS * self.ticks.load(Ordering::Relaxed)
+        self.burst_ticks() + self.reserved_max() + SKEW_TOLERANCE_NANOS * self.ticks.load(Ordering::Relaxed)
     }
 
     /// A moment in ticks, wrapping.

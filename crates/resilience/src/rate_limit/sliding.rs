@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_core::Time;
 
 use crate::clock::nanos;
-use crate::clock::step::{APART_NANOS, GoneBack};
+use crate::clock::step::{SKEW_TOLERANCE_NANOS, StepOffset};
 use crate::sync::{AtomicU64, Ordering};
 use crate::{ConfigError, Rejected, RejectedBy};
 
@@ -47,7 +47,7 @@ pub struct SlidingCounter {
     window: u64,
     /// The window's number (24 bits, wrapping), the count of the window before it and its own (20 bits each).
     word: AtomicU64,
-    gone_back: GoneBack,
+    step_offset: StepOffset,
 }
 
 const COUNT_BITS: u32 = 20;
@@ -56,7 +56,7 @@ const NUMBER_MASK: u64 = (1 << 24) - 1;
 /// Wrapping distances of at least this much are negative.
 const HALF: u64 = 1 << 23;
 /// Clock skew tolerance in windows, if that exceeds 1 s.
-const APART_WINDOWS: u64 = 8;
+const SKEW_TOLERANCE_WINDOWS: u64 = 8;
 
 /// What a [`SlidingCounter`] counts at a moment: the window's number, the counts, and how much of the window is over.
 #[derive(Clone, Copy)]
@@ -82,7 +82,7 @@ impl SlidingCounter {
             limit: limit.into(),
             window: nanos(window),
             word: AtomicU64::new(0),
-            gone_back: GoneBack::default(),
+            step_offset: StepOffset::default(),
         })
     }
 
@@ -137,8 +137,8 @@ impl SlidingCounter {
         let number = word >> (2 * COUNT_BITS);
         let previous = word >> COUNT_BITS & COUNT_MASK;
         let current = word & COUNT_MASK;
-        let gone_back = self.gone_back.so_far();
-        let now = now.as_nanos().wrapping_add(gone_back);
+        let step_offset = self.step_offset.nanos();
+        let now = now.as_nanos().wrapping_add(step_offset);
         let at = now / self.window;
         let elapsed = now % self.window;
         let ahead = at.wrapping_sub(number) & NUMBER_MASK;
@@ -150,7 +150,7 @@ impl SlidingCounter {
                 Windows { number: at & NUMBER_MASK, previous: 0, current: 0, elapsed }
             }
             _ => {
-                self.go_back((NUMBER_MASK + 1 - ahead).saturating_mul(self.window) - elapsed, gone_back);
+                self.go_back((NUMBER_MASK + 1 - ahead).saturating_mul(self.window) - elapsed, step_offset);
                 Windows { number, previous, current, elapsed: 0 }
             }
         }
@@ -159,9 +159,9 @@ impl SlidingCounter {
     /// Handles a window that starts `by` after now. Beyond the skew tolerance, time resumes from that start. An idle
     /// period that wraps the window number looks the same.
     #[cold]
-    fn go_back(&self, by: u64, so_far: u64) {
-        if by > APART_NANOS.max(APART_WINDOWS * self.window) {
-            self.gone_back.add(so_far, by);
+    fn go_back(&self, by: u64, offset: u64) {
+        if by > SKEW_TOLERANCE_NANOS.max(SKEW_TOLERANCE_WINDOWS * self.window) {
+            self.step_offset.add(offset, by);
         }
     }
 

@@ -10,7 +10,7 @@ use quorate_core::Time;
 
 pub use self::any::{Budget, Charge};
 pub use self::tokens::{Paid, ThrottleBudget, TokenBudget, TokenConfig};
-use crate::clock::step::{APART_NANOS, GoneBack};
+use crate::clock::step::{SKEW_TOLERANCE_NANOS, StepOffset};
 use crate::sync::{AtomicU64, Ordering};
 use crate::{ConfigError, Quota, RateLimiter, clock};
 
@@ -54,7 +54,7 @@ pub struct RetryBudget {
     charged: AtomicU64,
     /// The newest slice that was seen.
     latest: AtomicU64,
-    gone_back: GoneBack,
+    step_offset: StepOffset,
     /// Deposits at the start of each slice, tagged as `slice:32 deposits:32`. The ring covers two spans, so a new slice
     /// does not overwrite one that is still needed.
     starts: [AtomicU64; STARTS],
@@ -131,7 +131,7 @@ impl RetryBudget {
             deposits: AtomicU64::new(0),
             charged: AtomicU64::new(0),
             latest: AtomicU64::new(FIRST_SLICE),
-            gone_back: GoneBack::default(),
+            step_offset: StepOffset::default(),
             starts: std::array::from_fn(|slice| AtomicU64::new((slice as u64) << 32)),
             reserve,
         })
@@ -204,11 +204,11 @@ impl RetryBudget {
     fn advance(&self, now: Time) -> u64 {
         let latest = self.latest.load(Ordering::Acquire);
         let begun = (latest - FIRST_SLICE).wrapping_mul(self.slice);
-        if self.gone_back.moment(now).wrapping_sub(begun) < self.slice {
+        if self.step_offset.moment(now).wrapping_sub(begun) < self.slice {
             return latest;
         }
-        let apart = (self.slice * SLICES).max(APART_NANOS);
-        let slice = self.gone_back.go_on(now, begun, apart) / self.slice + FIRST_SLICE;
+        let tolerance = (self.slice * SLICES).max(SKEW_TOLERANCE_NANOS);
+        let slice = self.step_offset.adjust(now, begun, tolerance) / self.slice + FIRST_SLICE;
         if slice <= latest { latest } else { self.begin(slice, latest) }
     }
 

@@ -31,7 +31,7 @@ where
         };
         Poll::Ready(match (this.flow.start(), capacity) {
             (Ok(context), Ok(())) => {
-                this.racer.set(Some(this.op.start(context)));
+                this.request.set(Some(this.op.start(context)));
                 *this.phase = Phase::Racing;
                 None
             }
@@ -41,7 +41,7 @@ where
                     Verdict::Failure(failure) => Verdict::Failure(failure.not_sent()),
                     other => other,
                 };
-                Some(this.flow.settle(None, result, verdict, false))
+                Some(this.flow.on_result(None, result, verdict, false))
             }
             (Err(next), _) => Some(next),
         })
@@ -51,10 +51,10 @@ where
     pub(super) fn race(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Next<Op::Output, Op::Error>> {
         loop {
             let mut this = self.as_mut().project();
-            let racer = this.racer.as_mut().as_pin_mut().map(|future| future.poll(cx));
-            if let Some(Poll::Ready(result)) = racer {
-                this.racer.set(None);
-                return Poll::Ready(self.settle(None, result));
+            let request = this.request.as_mut().as_pin_mut().map(|future| future.poll(cx));
+            if let Some(Poll::Ready(result)) = request {
+                this.request.set(None);
+                return Poll::Ready(self.on_result(None, result));
             }
             let mut ready = None;
             for (index, future) in this.hedges.iter_mut().enumerate() {
@@ -65,10 +65,10 @@ where
             }
             if let Some((index, result)) = ready {
                 drop(this.hedges.swap_remove(index));
-                return Poll::Ready(self.settle(Some(index), result));
+                return Poll::Ready(self.on_result(Some(index), result));
             }
             // All requests are pending, so the cached time becomes stale.
-            this.flow.let_time_pass();
+            this.flow.invalidate_time();
             if this.flow.is_hedge_due {
                 if let Poll::Ready(capacity) = this.op.poll_capacity(cx) {
                     match this.flow.hedge(capacity.is_ok() && this.judge.allows_hedge()) {
@@ -81,18 +81,18 @@ where
                 // A hedge may have been called off while it waited for capacity.
                 this.op.stand_back();
             }
-            let wake_at = this.flow.wake_at(this.racer.is_some());
+            let wake_at = this.flow.wake_at(this.request.is_some());
             if !wakes_at(&mut this.sleep, this.sleep_until, this.flow, wake_at, cx) {
                 return Poll::Pending;
             }
-            if let Some(next) = self.as_mut().cut() {
+            if let Some(next) = self.as_mut().on_timeout() {
                 return Poll::Ready(next);
             }
             self.as_mut().project().flow.check_hedge();
         }
     }
 
-    fn settle(
+    fn on_result(
         mut self: Pin<&mut Self>,
         hedge: Option<usize>,
         result: Result<Op::Output, Op::Error>,
@@ -106,25 +106,25 @@ where
             }
             _ => true,
         };
-        let others = !is_final && (this.racer.is_some() || !this.hedges.is_empty());
+        let has_other_requests = !is_final && (this.request.is_some() || !this.hedges.is_empty());
         if is_final {
             // Cancel the losing requests before releasing their gates.
-            this.racer.set(None);
+            this.request.set(None);
             this.hedges.clear();
         }
-        this.flow.settle(hedge, result, verdict, others)
+        this.flow.on_result(hedge, result, verdict, has_other_requests)
     }
 
     /// Cancels one timed-out request, if any.
-    fn cut(mut self: Pin<&mut Self>) -> Option<Next<Op::Output, Op::Error>> {
+    fn on_timeout(mut self: Pin<&mut Self>) -> Option<Next<Op::Output, Op::Error>> {
         let mut this = self.as_mut().project();
-        if this.racer.is_some() && this.flow.is_due(None) {
-            this.racer.set(None);
-            return Some(this.flow.cut(None, !this.hedges.is_empty()));
+        if this.request.is_some() && this.flow.is_due(None) {
+            this.request.set(None);
+            return Some(this.flow.on_timeout(None, !this.hedges.is_empty()));
         }
         let index = (0..this.hedges.len()).find(|index| this.flow.is_due(Some(*index)))?;
         drop(this.hedges.swap_remove(index));
-        let others = this.racer.is_some() || !this.hedges.is_empty();
-        Some(this.flow.cut(Some(index), others))
+        let has_other_requests = this.request.is_some() || !this.hedges.is_empty();
+        Some(this.flow.on_timeout(Some(index), has_other_requests))
     }
 }

@@ -5,48 +5,53 @@ use std::time::Duration;
 
 use quorate_core::Time;
 
-use super::super::plan::{ATTEMPT, CALL, RACER};
+use super::super::plan::{ATTEMPT, CALL, REQUEST};
 use super::super::{CallError, CallErrorKind, Ended, Pipeline, Verdict};
-use super::{Endings, Flow, Next, State, Tried};
+use super::{AttemptFailure, Endings, Flow, Next, State};
 use crate::route::Repeat;
 use crate::{Clock, EventKind, Failure, NoRetry};
 
 impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
     /// Whether the operation failed because of its deadline, allowing for rounding and a network-delay margin.
-    pub(super) fn has_kept_to_its_end(&self, hedge: Option<usize>, now: Time, failure: &Failure) -> bool {
-        let racer = self.racer(hedge);
-        let waited = now.since(racer.began);
-        let left = racer.end.since(now);
+    pub(super) fn failed_at_deadline(&self, hedge: Option<usize>, now: Time, failure: &Failure) -> bool {
+        let request = self.request(hedge);
+        let waited = now.since(request.began);
+        let left = request.end.since(now);
         left <= waited.min(HEADER_STEP) || (failure.is_timeout() && left <= waited / 3)
     }
 
     /// Reports a timeout to the observer and the responsible adaptive timeouts. Returns each level's result.
-    pub(super) fn run_out_of_time(&self, hedge: Option<usize>, now: Time, others: bool) -> Endings {
-        let racer = self.racer(hedge);
+    pub(super) fn report_timeout(
+        &self,
+        hedge: Option<usize>,
+        now: Time,
+        has_other_requests: bool,
+    ) -> Endings {
+        let request = self.request(hedge);
         let levels = &self.plan.levels;
-        let waited = now.since(racer.began);
-        self.tell(EventKind::TimedOut { after: waited });
-        if self.lacked_capacity && waited < racer.began.since(racer.entered()) {
+        let waited = now.since(request.began);
+        self.emit(EventKind::TimedOut { after: waited });
+        if self.lacked_capacity && waited < request.began.since(request.entered()) {
             // Most of the time passed before the request was sent.
             return [Ended::Abandoned; 3];
         }
-        if racer.has_own_end {
-            levels[RACER].record_cut(now, waited);
-        } else if others {
+        if request.has_own_end {
+            levels[REQUEST].record_cut(now, waited);
+        } else if has_other_requests {
             // A shared timeout is recorded once, by the last request it ends.
         } else if self.attempt.has_own_end {
             levels[ATTEMPT].record_cut(now, now.since(self.attempt.began));
         } else if self.call.has_own_end {
             levels[CALL].record_cut(now, now.since(self.call.began));
         }
-        self.timeout_endings(racer.has_own_end)
+        self.timeout_endings(request.has_own_end)
     }
 
     /// Attributes a timeout to the level that set it and to outer levels. Inner levels count it only if they have no
     /// timeout of their own. No level counts the caller's deadline, which says nothing about the server.
-    fn timeout_endings(&self, racer_has_own_end: bool) -> Endings {
-        let by = if racer_has_own_end {
-            RACER
+    fn timeout_endings(&self, request_has_own_end: bool) -> Endings {
+        let timed_out_level = if request_has_own_end {
+            REQUEST
         } else if self.attempt.has_own_end {
             ATTEMPT
         } else if self.call.has_own_end {
@@ -54,16 +59,19 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         } else {
             return [Ended::Abandoned; 3];
         };
-        let is_limited_inside = self.plan.levels[by + 1..].iter().any(|level| !level.limits.is_empty());
+        let is_limited_inside =
+            self.plan.levels[timed_out_level + 1..].iter().any(|level| !level.timeouts.is_empty());
         let inside = if is_limited_inside { Ended::Abandoned } else { Ended::TimedOut };
-        [CALL, ATTEMPT, RACER].map(|level| if level <= by { Ended::TimedOut } else { inside })
+        [CALL, ATTEMPT, REQUEST].map(|level| if level <= timed_out_level { Ended::TimedOut } else { inside })
     }
 
     /// Releases a failed request. Budgets count it only if it is attributed to the server.
     pub(super) fn leave_failed(&mut self, hedge: Option<usize>, now: Time, ended: Ended, failure: &Failure) {
-        self.leave_racer(hedge, now, ended);
+        self.leave_request(hedge, now, ended);
         if ended != Ended::Abandoned {
-            self.plan.budgets.iter().for_each(|budget| budget.attempt_failed(failure));
+            for budget in &self.plan.budgets {
+                budget.attempt_failed(failure);
+            }
         }
     }
 
@@ -76,13 +84,13 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
     ) -> Result<T, CallError<E>> {
         let now = self.now;
         // Only successes are latency samples.
-        if self.plan.measures && ended == Ended::Success {
-            let took = now.since(hedge.map_or(self.racer.began, |index| self.hedges[index].began));
+        if self.plan.measures_latency && ended == Ended::Success {
+            let took = now.since(hedge.map_or(self.request.began, |index| self.hedges[index].began));
             if let Some(policy) = &self.plan.hedge {
                 // Measure from the original request, which would have taken at least this long.
-                policy.record(now, now.since(self.racer.began));
+                policy.record(now, now.since(self.request.began));
             }
-            self.plan.levels[RACER].record(now, took);
+            self.plan.levels[REQUEST].record(now, took);
             self.plan.levels[ATTEMPT].record(now, now.since(self.attempt.began));
             self.plan.levels[CALL].record(now, now.since(self.call.began));
         }
@@ -93,12 +101,12 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         if self.kept.is_some() {
             self.keep_passes(hedge, now, ended);
         }
-        self.leave_racer(hedge, now, ended);
-        self.leave_rest(now, Ended::Abandoned);
+        self.leave_request(hedge, now, ended);
+        self.leave_other_requests(now, Ended::Abandoned);
         self.attempt.leave(&self.plan.levels[ATTEMPT], now, ended);
         self.call.leave(&self.plan.levels[CALL], now, ended);
         self.state = State::Finished;
-        self.tell(EventKind::Succeeded { attempts: self.retry.made, hedged: hedge.is_some() });
+        self.emit(EventKind::Succeeded { attempts: self.retry.made, hedged: hedge.is_some() });
         result.map_err(|error| {
             let verdict = if ended == Ended::Success { Verdict::Success } else { Verdict::Neither };
             self.error(CallErrorKind::Failed(error), verdict, None)
@@ -110,8 +118,8 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
     #[inline(never)]
     fn keep_passes(&mut self, hedge: Option<usize>, now: Time, ended: Ended) {
         let Some(kept) = &mut self.kept else { return };
-        let racer = hedge.map_or(&mut self.racer, |index| &mut self.hedges[index]);
-        for (level, passage) in [(RACER, racer), (ATTEMPT, &mut self.attempt), (CALL, &mut self.call)] {
+        let request = hedge.map_or(&mut self.request, |index| &mut self.hedges[index]);
+        for (level, passage) in [(REQUEST, request), (ATTEMPT, &mut self.attempt), (CALL, &mut self.call)] {
             passage.leave_keeping(&self.plan.levels[level], now, ended, kept);
         }
     }
@@ -119,12 +127,12 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
     /// Handles an attempt whose requests all failed or were rejected.
     pub(super) fn failed_attempt<T, E>(
         &mut self,
-        tried: Tried<T, E>,
+        tried: AttemptFailure<T, E>,
         mut failure: Failure,
         endings: Endings,
     ) -> Next<T, E> {
         let now = self.now();
-        self.leave_rest(now, Ended::Abandoned);
+        self.leave_other_requests(now, Ended::Abandoned);
         self.stop_hedging();
         self.is_running = false;
         self.lacked_capacity = false;
@@ -135,37 +143,42 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         if self.is_permanent {
             failure = failure.made_permanent();
         }
-        if !matches!(tried, Tried::Refused(..)) {
-            self.tell(EventKind::AttemptFailed { attempt: self.retry.made, outcome: failure.outcome() });
+        if !matches!(tried, AttemptFailure::Refused(..)) {
+            self.emit(EventKind::AttemptFailed { attempt: self.retry.made, outcome: failure.outcome() });
         }
-        let Some(policy) = self.plan.retry.clone() else { return self.over(tried, failure, None, endings) };
+        let Some(policy) = self.plan.retry.clone() else {
+            return self.fail_call(tried, failure, None, endings);
+        };
         if self.is_once && self.started {
-            return self.over(tried, failure, Some(NoRetry::Once), endings);
+            return self.fail_call(tried, failure, Some(NoRetry::Once), endings);
         }
         let pipeline = &self.pipeline;
-        let route = self.route.as_ref().filter(|_| !failure.is_own_rejection());
-        let repeat = route.map_or(Repeat::UNROUTED, |route| route.repeat(&failure));
+        let repeat = match &self.route {
+            // A local rejection says nothing about the backends.
+            Some(route) if !failure.is_own_rejection() => route.repeat(&failure),
+            _ => Repeat::UNROUTED,
+        };
         // When the last retry has to begin.
         self.retry.end = self.call.end.min(self.call.entered() + policy.config().total);
         match self.retry.retry(&policy, now, failure, repeat, || pipeline.fork_rng()) {
             Ok(pause) => {
-                self.tell(EventKind::Retrying { attempt: self.retry.made, pause });
-                let error = if let Tried::Failed(result) = tried { result.err() } else { None };
-                Next::Again(now + pause, error)
+                self.emit(EventKind::Retrying { attempt: self.retry.made, pause });
+                let error = if let AttemptFailure::Failed(result) = tried { result.err() } else { None };
+                Next::Attempt(now + pause, error)
             }
             Err(reason) => {
                 if reason == NoRetry::Budget {
-                    self.tell(EventKind::RetryRefused);
+                    self.emit(EventKind::RetryRefused);
                 }
-                self.over(tried, failure, Some(reason), endings)
+                self.fail_call(tried, failure, Some(reason), endings)
             }
         }
     }
 
-    /// The call has failed.
-    pub(super) fn over<T, E>(
+    /// Ends a call that has failed and is not retried.
+    pub(super) fn fail_call<T, E>(
         &mut self,
-        tried: Tried<T, E>,
+        tried: AttemptFailure<T, E>,
         failure: Failure,
         reason: Option<NoRetry>,
         endings: Endings,
@@ -175,26 +188,27 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         let unused = endings[CALL] == Ended::NotStarted && self.started;
         let ended = if unused { Ended::Abandoned } else { endings[CALL] };
         #[cfg(feature = "http")]
-        if let (Some(kept), Tried::Failed(Ok(_))) = (&mut self.kept, &tried) {
+        if let (Some(kept), AttemptFailure::Failed(Ok(_))) = (&mut self.kept, &tried) {
             self.call.leave_keeping(&self.plan.levels[CALL], now, ended, kept);
         }
         self.call.leave(&self.plan.levels[CALL], now, ended);
         self.state = State::Finished;
-        let failure = if self.unknown { failure.after_unknown_outcome() } else { failure };
+        // The last attempt may have had no effect, but the call is "not done" only if none had.
+        let failure = if self.has_unknown_outcome { failure.after_unknown_outcome() } else { failure };
         let attempts = self.retry.made;
         let outcome = failure.outcome();
         let kind = match tried {
-            Tried::Failed(Err(error)) => CallErrorKind::Failed(error),
-            Tried::Failed(Ok(value)) => {
+            AttemptFailure::Failed(Err(error)) => CallErrorKind::Failed(error),
+            AttemptFailure::Failed(Ok(value)) => {
                 self.bad_answer = Some((failure, reason));
-                self.tell(EventKind::Failed { attempts, outcome });
+                self.emit(EventKind::Failed { attempts, outcome });
                 return Next::Over(Ok(value));
             }
-            Tried::Refused(stage, rejected) => CallErrorKind::Rejected { stage, rejected },
-            Tried::Cut(after) => CallErrorKind::TimedOut { after },
+            AttemptFailure::Refused(stage, rejected) => CallErrorKind::Rejected { stage, rejected },
+            AttemptFailure::TimedOut(after) => CallErrorKind::TimedOut { after },
         };
         // A call ends once: refused, or failed.
-        self.tell(match &kind {
+        self.emit(match &kind {
             CallErrorKind::Rejected { stage, rejected } => {
                 EventKind::Rejected { stage, reason: rejected.reason }
             }

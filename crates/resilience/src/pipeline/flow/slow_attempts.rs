@@ -5,7 +5,7 @@ use std::ops::Deref;
 use quorate_core::Time;
 
 use super::super::passage::{Passage, Progress};
-use super::super::plan::RACER;
+use super::super::plan::REQUEST;
 use super::super::{CallContext, Pipeline};
 use super::Flow;
 use crate::route::{HEDGE_RECHECK, Route};
@@ -37,7 +37,7 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
             }
         }
         let mut passage = Passage::of_hedge();
-        let entered = passage.enter(&self.plan.levels[RACER], &self.caller, now, self.attempt.end);
+        let entered = passage.enter(&self.plan.levels[REQUEST], &self.caller, now, self.attempt.end);
         debug_assert!(entered == Ok(Progress::Through), "the layer's default stages have no gates");
         let end = passage.end;
         self.hedges.push(passage);
