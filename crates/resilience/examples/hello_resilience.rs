@@ -25,7 +25,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let classify = |result: &Result<&str, u16>| match result {
         Ok(_) => Verdict::Success,
         Err(408 | 429 | 500..) => Verdict::Failure(Failure::new(Outcome::Unknown)),
-        Err(_) => Verdict::Neither, // a bad request must not open the circuit breaker
+        Err(_) => Verdict::IGNORE, // a bad request must not open the circuit breaker
     };
     let name = users.call_blocking_with(
         Default::default(),

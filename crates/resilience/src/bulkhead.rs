@@ -1,6 +1,6 @@
 //! Bulkheads: fixed concurrency limits, with optional partitions and a wait queue.
 //!
-//! [`Bulkhead`] grants permits. [`BulkheadLine`] is the pipeline stage that waits for a permit instead of rejecting.
+//! [`Bulkhead`] grants permits. [`QueuedBulkhead`] is the pipeline stage that waits for a permit instead of rejecting.
 //!
 //! # Example
 //!
@@ -34,7 +34,7 @@ use quorate_core::Time;
 
 pub use self::config::BulkheadConfig;
 pub use self::entering::Entering;
-pub use self::line::BulkheadLine;
+pub use self::line::BulkheadLine as QueuedBulkhead;
 pub use self::permit::BulkheadPermit;
 use self::reservation::Reservation;
 use self::waiters::Waiters;
@@ -450,3 +450,7 @@ impl fmt::Debug for Bulkhead {
         write!(f, "Bulkhead({} of {})", self.in_use(), self.limit())
     }
 }
+
+/// Superseded by [`QueuedBulkhead`], which is the same type.
+///
+pub use self::line::BulkheadLine;

@@ -12,7 +12,7 @@ use std::fmt;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Hash)]
 #[non_exhaustive]
 pub struct Caller {
-    /// Load-shedding priority for [`AdaptiveLimiter`](crate::AdaptiveLimiter) and [`ShedLine`](crate::ShedLine).
+    /// Load-shedding priority for [`AdaptiveLimiter`](crate::AdaptiveLimiter) and [`LoadShedder`](crate::LoadShedder).
     /// Default: the highest.
     pub priority: Priority,
     /// Tenant ID: the key in a [`KeyedLimiter`](crate::KeyedLimiter) or [`SharedThrottle`](crate::SharedThrottle), and

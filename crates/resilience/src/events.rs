@@ -100,7 +100,7 @@ pub enum EventKind {
     /// An admission policy or the budget denied a hedge.
     HedgeRefused,
     /// The call ended with [`Verdict::Success`](crate::Verdict::Success) or
-    /// [`Verdict::Neither`](crate::Verdict::Neither).
+    /// [`Verdict::IGNORE`](crate::Verdict::IGNORE).
     Succeeded {
         /// The number of attempts.
         attempts: u32,

@@ -29,9 +29,9 @@
 //! [`BreakerConfig::probes`]: circuit_breaker::BreakerConfig::probes
 //! [`Bulkhead`]: bulkhead::Bulkhead
 //! [bulkhead module]: bulkhead
-//! [`BulkheadLine`]: bulkhead::BulkheadLine
+//! [`QueuedBulkhead`]: bulkhead::QueuedBulkhead
 //! [`ByGrpcStatus`]: http_middleware::ByGrpcStatus
-//! [`Call::judged`]: pipeline::Call::judged
+//! [`Call::classify`]: pipeline::Call::classify
 //! [`CallContext::deadline`]: pipeline::CallContext::deadline
 //! [`Caller`]: Caller
 //! [`CallError`]: pipeline::CallError
@@ -87,7 +87,7 @@
 //! [`RetryPolicy`]: retry::RetryPolicy
 //! [`SharedHealth`]: health::SharedHealth
 //! [`SharedThrottle`]: rate_limit::SharedThrottle
-//! [`ShedLine`]: load_shed::ShedLine
+//! [`LoadShedder`]: load_shed::LoadShedder
 //! [`ShedQueue`]: load_shed::ShedQueue
 //! [`SlidingCounter`]: rate_limit::SlidingCounter
 //! [`SlidingLog`]: rate_limit::SlidingLog

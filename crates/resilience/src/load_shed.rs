@@ -1,6 +1,6 @@
 //! Load shedding, which drops the least useful calls when a server is overloaded.
 //!
-//! [`ShedLine`] is the thread-safe pipeline stage, and [`ShedQueue`] is its sans-IO queue. [`Codel`] detects persistent
+//! [`LoadShedder`] is the thread-safe pipeline stage, and [`ShedQueue`] is its sans-IO queue. [`Codel`] detects persistent
 //! queueing delay. [`Dagor`] sheds by priority and has no queue of its own.
 //!
 //! # Example
@@ -32,7 +32,7 @@ use quorate_core::Time;
 pub use self::codel::{Codel, CodelConfig};
 pub use self::dagor::{Dagor, DagorConfig};
 #[doc(alias("load shedding"))]
-pub use self::line::ShedLine;
+pub use self::line::ShedLine as LoadShedder;
 use crate::lists::{List, Lists};
 use crate::{ConfigError, Priority, Rejected, RejectedBy};
 
@@ -53,7 +53,7 @@ use crate::{ConfigError, Priority, Rejected, RejectedBy};
 ///
 /// # Cost
 ///
-/// Push and pop are O(1). There is no internal locking; [`ShedLine`] is the thread-safe pipeline stage.
+/// Push and pop are O(1). There is no internal locking; [`LoadShedder`] is the thread-safe pipeline stage.
 #[doc(alias("load shedding", "load_shedding", "adaptive LIFO"))]
 pub struct ShedQueue<T> {
     config: ShedQueueConfig,
@@ -72,7 +72,7 @@ struct Entry<T> {
     deadline: Time,
 }
 
-/// Configuration for [`ShedQueue`] and [`ShedLine`].
+/// Configuration for [`ShedQueue`] and [`LoadShedder`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ShedQueueConfig {
     /// Maximum queued calls, 1 to 10,000,000. Default: 1,024.
@@ -269,3 +269,7 @@ impl<T> fmt::Debug for ShedQueue<T> {
         write!(f, "ShedQueue({} of {})", self.len(), self.config.capacity)
     }
 }
+
+/// Superseded by [`LoadShedder`], which is the same type.
+///
+pub use self::line::ShedLine;

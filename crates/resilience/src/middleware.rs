@@ -72,7 +72,7 @@ pub struct PipelineLayer<C, J = ByResult, X = ()> {
 
 impl<C> PipelineLayer<C> {
     /// Creates a layer with the [`ByResult`] classifier. Any response, even an HTTP 500, is a success until you set
-    /// [`judged`](Self::judged).
+    /// [`classify`](Self::classify).
     pub fn new(pipeline: Arc<Pipeline<C>>) -> Self {
         Self { pipeline, judge: ByResult, context: () }
     }
@@ -80,8 +80,15 @@ impl<C> PipelineLayer<C> {
 
 impl<C, J, X> PipelineLayer<C, J, X> {
     /// Sets the result classifier, such as a closure from `&Result<Response, Error>` to [`Verdict`](crate::Verdict).
-    pub fn judged<J2>(self, judge: J2) -> PipelineLayer<C, J2, X> {
+    pub fn classify<J2>(self, judge: J2) -> PipelineLayer<C, J2, X> {
         PipelineLayer { pipeline: self.pipeline, judge, context: self.context }
+    }
+
+    /// Sets the result classifier.
+    ///
+    /// Superseded by [`classify`](Self::classify), which does the same.
+    pub fn judged<J2>(self, judge: J2) -> PipelineLayer<C, J2, X> {
+        self.classify(judge)
     }
 
     /// Sets a [`RequestContext`], which reads the caller and deadline from a request and writes each attempt's context

@@ -1,6 +1,6 @@
 //! Pipelines, which combine policies around a call.
 //!
-//! List the policies in [`Stages`], outermost first, and build one [`Pipeline`] per dependency. [`Call::judged`]
+//! List the policies in [`Stages`], outermost first, and build one [`Pipeline`] per dependency. [`Call::classify`]
 //! classifies results, and [`Gate`] is the trait for custom admission policies. The example needs the `tokio` feature.
 //!
 //! # Example
@@ -28,10 +28,10 @@
 //! let fetch = async |attempt| {
 //!     if attempt > 1 { Ok("Ada") } else { Err(io::Error::other("restarting")) }
 //! };
-//! let call = users.call(|ctx| fetch(ctx.attempt)).judged(|result| match result {
+//! let call = users.call(|ctx| fetch(ctx.attempt)).classify(|result| match result {
 //!     Ok(_) => Verdict::Success,
 //!     // The caller's own mistake is not retried and does not open the circuit breaker.
-//!     Err(error) if error.kind() == io::ErrorKind::NotFound => Verdict::Neither,
+//!     Err(error) if error.kind() == io::ErrorKind::NotFound => Verdict::IGNORE,
 //!     Err(_) => Verdict::Failure(Failure::new(Outcome::Unknown)),
 //! });
 //! assert_eq!(call.await?, "Ada");
@@ -82,7 +82,7 @@ use quorate_core::{Outcome, Time};
 ///
 /// Build one per dependency from [`Stages`] and share it between tasks. Use [`call`](Self::call) for async code,
 /// [`call_blocking`](Self::call_blocking) for threads, or `PipelineLayer` (feature `tower`) for services. By default
-/// any `Err` counts as a server failure; use [`Call::judged`] to exclude client errors.
+/// any `Err` counts as a server failure; use [`Call::classify`] to exclude client errors.
 ///
 /// See the [module documentation](self#example) for an example.
 ///
@@ -137,7 +137,7 @@ pub struct CallContext {
 
 /// The classification of a result by a [`Judge`].
 ///
-/// Pass a classifier such as this one to [`Call::judged`].
+/// Pass a classifier such as this one to [`Call::classify`].
 ///
 /// ```
 /// use quorate_resilience::pipeline::{Judge, Verdict};
@@ -146,10 +146,10 @@ pub struct CallContext {
 ///
 /// let by_status = |result: &Result<(), u16>| match result {
 ///     Ok(()) => Verdict::Success,
-///     Err(400..=499) => Verdict::Neither,
+///     Err(400..=499) => Verdict::IGNORE,
 ///     Err(_) => Verdict::Failure(Failure::new(Outcome::Unknown)),
 /// };
-/// assert_eq!(by_status.judge(&Err(404)), Verdict::Neither);
+/// assert_eq!(by_status.judge(&Err(404)), Verdict::IGNORE);
 /// assert!(matches!(by_status.judge(&Err(500)), Verdict::Failure(_)));
 /// ```
 #[doc(alias("classification"))]
@@ -159,12 +159,19 @@ pub enum Verdict {
     Success,
     /// The server or network failed. Circuit breakers count this, even if it is [`Failure::permanent`].
     Failure(Failure),
-    /// The result says nothing about server health: for example a bad request, not found or permission denied. It is
-    /// returned without a retry and is not counted.
+    /// The result says nothing about server health.
+    ///
+    /// Superseded by [`Verdict::IGNORE`], which is the same value.
     Neither,
 }
 
-/// A result classifier. Closures from `&Result<T, E>` to [`Verdict`] implement it; see [`Call::judged`] for an example.
+impl Verdict {
+    /// The result says nothing about server health: for example a bad request, not found or permission denied. It is
+    /// returned without a retry and is not counted. This constant can be used in patterns.
+    pub const IGNORE: Self = Self::Neither;
+}
+
+/// A result classifier. Closures from `&Result<T, E>` to [`Verdict`] implement it; see [`Call::classify`] for an example.
 #[doc(alias("classifier", "retry predicate"))]
 pub trait Judge<T, E> {
     /// Classifies one result.

@@ -63,7 +63,7 @@ impl Bulkhead {
     }
 }
 
-/// A [`Bulkhead`] stage with a wait queue, for [`Stages::bulkhead_line`](crate::Stages::bulkhead_line).
+/// A [`Bulkhead`] stage with a wait queue, for [`Stages::queued_bulkhead`](crate::Stages::queued_bulkhead).
 ///
 /// Calls wait in the bulkhead's queue until their deadline or an enclosing timeout. Other users of the same bulkhead
 /// can still acquire without waiting.
@@ -79,7 +79,7 @@ impl Bulkhead {
 /// let bulkhead =
 ///     Arc::new(Bulkhead::new(BulkheadConfig { limit: 1, ..BulkheadConfig::default() })?);
 /// let stages =
-///     Stages::new().timeout(Duration::from_secs(1)).bulkhead_line(bulkhead.clone());
+///     Stages::new().timeout(Duration::from_secs(1)).queued_bulkhead(bulkhead.clone());
 /// let database = Pipeline::new("database", TokioClock::new(), stages)?;
 /// let query = async || {
 ///     tokio::task::yield_now().await;

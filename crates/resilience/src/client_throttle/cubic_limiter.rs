@@ -29,7 +29,7 @@ use crate::{Ended, Gate, GateKind, Pass, Rejected, RejectedBy};
 ///     Ok(()) => Verdict::Success,
 ///     Err(429) => Verdict::Failure(Failure::new(Outcome::NotDone).for_load()),
 ///     Err(503) => Verdict::Failure(Failure::new(Outcome::Unknown).for_load()),
-///     Err(400..=499) => Verdict::Neither,
+///     Err(400..=499) => Verdict::IGNORE,
 ///     Err(_) => Verdict::Failure(Failure::new(Outcome::Unknown)),
 /// };
 /// for _ in 0..100 {

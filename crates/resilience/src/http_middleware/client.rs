@@ -231,7 +231,7 @@ where
         let clone = self.inner.clone();
         let inner = std::mem::replace(&mut self.inner, clone);
         let routed = Routed { inner, route, classify: self.layer.classify };
-        self.layer.pipelines.get(is_idempotent).judged(judge).layer(routed).call(request)
+        self.layer.pipelines.get(is_idempotent).classify(judge).layer(routed).call(request)
     }
 }
 

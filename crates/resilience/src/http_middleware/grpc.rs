@@ -10,7 +10,7 @@ use super::client::proof;
 use super::status::classify;
 use crate::{CallError, CallErrorKind, Failure, Judge, Verdict};
 
-/// A result classifier for the methods of a generated tonic client, for [`Call::judged_by`](crate::Call::judged_by).
+/// A result classifier for the methods of a generated tonic client, for [`Call::classify_with`](crate::Call::classify_with).
 ///
 /// It classifies the server's status as [`ByStatus`](super::ByStatus) does, and obeys `grpc-retry-pushback-ms`. So
 /// `NOT_FOUND` is neither retried nor counted by a circuit breaker. A broken connection is a transient failure. A

@@ -48,10 +48,10 @@ impl LoadShedLayer {
     ///
     /// ```
     /// use std::{sync::Arc, time::Duration};
-    /// use quorate_resilience::load_shed::{ShedLine, ShedQueueConfig};
+    /// use quorate_resilience::load_shed::{LoadShedder, ShedQueueConfig};
     /// use quorate_resilience::{Stages, http_middleware::LoadShedLayer};
     ///
-    /// let queue = Arc::new(ShedLine::new(100, ShedQueueConfig::default())?);
+    /// let queue = Arc::new(LoadShedder::new(100, ShedQueueConfig::default())?);
     /// let layer = LoadShedLayer::with_stages(
     ///     Stages::new().timeout(Duration::from_secs(5)).shedding(queue),
     /// )?;
@@ -63,7 +63,7 @@ impl LoadShedLayer {
     /// [`StageError`] if the stages are invalid, or include retries or hedges.
     pub fn with_stages(stages: Stages) -> Result<Self, StageError> {
         let pipeline = Pipeline::new("http server", TokioClock::new(), stages)?;
-        PipelineLayer::new(Arc::new(pipeline)).judged(ByServerStatus).once().map(Self)
+        PipelineLayer::new(Arc::new(pipeline)).classify(ByServerStatus).once().map(Self)
     }
 }
 

@@ -8,7 +8,7 @@ use quorate_core::Outcome;
 
 use crate::{Failure, Hint, Judge, Verdict};
 
-/// A result classifier for HTTP and gRPC responses, for [`PipelineLayer::judged`](crate::PipelineLayer::judged).
+/// A result classifier for HTTP and gRPC responses, for [`PipelineLayer::classify`](crate::PipelineLayer::classify).
 ///
 /// | HTTP status | gRPC status | Verdict |
 /// |---|---|---|

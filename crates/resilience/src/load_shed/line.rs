@@ -22,10 +22,10 @@ use crate::{Caller, ConfigError, Ended, Gate, Pass, Quantile, Rate, Rejected, Re
 /// use std::sync::Arc;
 /// use std::time::Duration;
 /// use quorate_resilience::clock::ManualClock;
-/// use quorate_resilience::load_shed::{ShedLine, ShedQueueConfig};
+/// use quorate_resilience::load_shed::{LoadShedder, ShedQueueConfig};
 /// use quorate_resilience::{Pipeline, Stages};
 ///
-/// let workers = Arc::new(ShedLine::new(10, ShedQueueConfig::default())?);
+/// let workers = Arc::new(LoadShedder::new(10, ShedQueueConfig::default())?);
 /// let stages = Stages::new().timeout(Duration::from_secs(1)).shedding(workers);
 /// let server = Pipeline::new("server", ManualClock::new(), stages)?;
 /// let answer = server.call(|_| async { Ok::<_, std::io::Error>("done") }).await?;

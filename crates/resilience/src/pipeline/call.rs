@@ -22,7 +22,7 @@ use crate::{Caller, Deadline, Timer};
 impl<C: Timer> Pipeline<C> {
     /// Runs an async operation through the stages, invoking `op` once per attempt or hedge.
     ///
-    /// Before awaiting, you can set a deadline with [`Call::until`] and a classifier with [`Call::judged`]. By default
+    /// Before awaiting, you can set a deadline with [`Call::until`] and a classifier with [`Call::classify`]. By default
     /// an `Err` has an unknown outcome, so it is retried only with [`Stages::idempotent`](super::Stages::idempotent).
     ///
     /// ```
@@ -276,7 +276,7 @@ where
 
     /// Sets a closure as the result classifier.
     ///
-    /// Return [`Verdict::Neither`] for client errors, so that bad requests do not open a circuit breaker.
+    /// Return [`Verdict::IGNORE`] for client errors, so that bad requests do not open a circuit breaker.
     ///
     /// ```
     /// use std::sync::Arc;
@@ -286,11 +286,11 @@ where
     /// use quorate_resilience::retry::Failure;
     /// use quorate_resilience::{Outcome, Pipeline, Stages};
     ///
-    /// fn classify(result: &Result<String, u16>) -> Verdict {
+    /// fn by_status(result: &Result<String, u16>) -> Verdict {
     ///     match result {
     ///         Ok(_) => Verdict::Success,
     ///         Err(429) => Verdict::Failure(Failure::new(Outcome::NotDone).for_load()),
-    ///         Err(400..=499) => Verdict::Neither,
+    ///         Err(400..=499) => Verdict::IGNORE,
     ///         Err(_) => Verdict::Failure(Failure::new(Outcome::Unknown)),
     ///     }
     /// }
@@ -300,28 +300,48 @@ where
     /// let breaker = Arc::new(Breaker::new(BreakerConfig::default())?);
     /// let users =
     ///     Pipeline::new("users", TokioClock::new(), Stages::new().breaker(breaker.clone()))?;
-    /// let result = users.call(|_| async { Err(404) }).judged(classify).await;
+    /// let result = users.call(|_| async { Err(404) }).classify(by_status).await;
     /// assert_eq!(result.unwrap_err().into_inner(), Some(404));
     /// assert_eq!(breaker.counts(users.clock().now()).failed, 0);
     /// # Ok(())
     /// # }
     /// ```
-    #[doc(alias("classify", "retry_if"))]
-    pub fn judged<J2>(self, judge: J2) -> Call<P, C, Op, J2>
+    #[doc(alias("retry_if"))]
+    pub fn classify<J2>(self, judge: J2) -> Call<P, C, Op, J2>
     where
         J2: Fn(&Result<Op::Output, Op::Error>) -> Verdict,
     {
-        self.judged_by(judge)
+        self.classify_with(judge)
     }
 
     /// Sets any [`Judge`], such as [`ByCallError`](crate::ByCallError), as the result classifier. For closures,
-    /// [`judged`](Self::judged) infers the argument type.
-    pub fn judged_by<J2>(self, judge: J2) -> Call<P, C, Op, J2>
+    /// [`classify`](Self::classify) infers the argument type.
+    pub fn classify_with<J2>(self, judge: J2) -> Call<P, C, Op, J2>
     where
         J2: Judge<Op::Output, Op::Error>,
     {
         let Self { request, hedges, sleep, sleep_until, op, phase, settled, earlier, flow, .. } = self;
         Call { request, hedges, sleep, sleep_until, op, judge, phase, settled, earlier, flow }
+    }
+
+    /// Sets the result classifier.
+    ///
+    /// Superseded by [`classify`](Self::classify), which does the same.
+    pub fn judged<J2>(self, judge: J2) -> Call<P, C, Op, J2>
+    where
+        J2: Fn(&Result<Op::Output, Op::Error>) -> Verdict,
+    {
+        self.classify(judge)
+    }
+
+    /// Sets the result classifier.
+    ///
+    /// Superseded by [`classify_with`](Self::classify_with), which does the same.
+    pub fn judged_by<J2>(self, judge: J2) -> Call<P, C, Op, J2>
+    where
+        J2: Judge<Op::Output, Op::Error>,
+    {
+        self.classify_with(judge)
     }
 
     /// Runs the call and, if it fails, a fallback, such as a [`LastGood`](crate::LastGood) lookup.

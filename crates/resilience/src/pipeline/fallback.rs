@@ -231,20 +231,40 @@ where
         Self { call: self.call.on_behalf_of(caller), ..self }
     }
 
-    /// Sets a closure as the result classifier; see [`Call::judged`].
+    /// Sets a closure as the result classifier; see [`Call::classify`].
+    pub fn classify<J2>(self, judge: J2) -> FallbackCall<P, C, Op, J2, F, Fut>
+    where
+        J2: Fn(&Result<Op::Output, Op::Error>) -> Verdict,
+    {
+        self.classify_with(judge)
+    }
+
+    /// Sets any [`Judge`] as the result classifier; see [`Call::classify_with`].
+    pub fn classify_with<J2>(self, judge: J2) -> FallbackCall<P, C, Op, J2, F, Fut>
+    where
+        J2: Judge<Op::Output, Op::Error>,
+    {
+        FallbackCall::new(self.call.classify_with(judge), self.fallback)
+    }
+
+    /// Sets the result classifier.
+    ///
+    /// Superseded by [`classify`](Self::classify), which does the same.
     pub fn judged<J2>(self, judge: J2) -> FallbackCall<P, C, Op, J2, F, Fut>
     where
         J2: Fn(&Result<Op::Output, Op::Error>) -> Verdict,
     {
-        self.judged_by(judge)
+        self.classify(judge)
     }
 
-    /// Sets any [`Judge`] as the result classifier; see [`Call::judged_by`].
+    /// Sets the result classifier.
+    ///
+    /// Superseded by [`classify_with`](Self::classify_with), which does the same.
     pub fn judged_by<J2>(self, judge: J2) -> FallbackCall<P, C, Op, J2, F, Fut>
     where
         J2: Judge<Op::Output, Op::Error>,
     {
-        FallbackCall::new(self.call.judged_by(judge), self.fallback)
+        self.classify_with(judge)
     }
 }
 

@@ -261,7 +261,7 @@ sliding_gate!(SlidingCounter);
 sliding_gate!(SlidingLog);
 
 /// Each call holds a permit in partition [`Caller::tenant`], or in the last if that is out of range.
-/// [`BulkheadLine`](crate::BulkheadLine) adds waiting.
+/// [`QueuedBulkhead`](crate::QueuedBulkhead) adds waiting.
 ///
 /// The permit is released when the call's future completes. To cover a streamed HTTP body, use a layer's
 /// `until_body_ends` (feature `http`).

@@ -26,7 +26,7 @@ use crate::{
 ///
 /// let stages = Stages::new()
 ///     .timeout(Duration::from_secs(1)) // includes the wait for a permit
-///     .bulkhead_line(Arc::new(Bulkhead::new(BulkheadConfig::default())?));
+///     .queued_bulkhead(Arc::new(Bulkhead::new(BulkheadConfig::default())?));
 /// let database = Pipeline::new("database", SystemClock, stages)?;
 /// assert!(database.warnings().is_empty());
 /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -133,7 +133,7 @@ impl Stages {
 
     /// Adds a circuit breaker.
     ///
-    /// By default it counts any `Err`. Classify callers' bad requests with [`Call::judged`](crate::Call::judged), or one
+    /// By default it counts any `Err`. Classify callers' bad requests with [`Call::classify`](crate::Call::classify), or one
     /// caller can open the circuit for all.
     ///
     /// ```
@@ -172,8 +172,16 @@ impl Stages {
 
     /// Adds a fixed concurrency limit that queues excess calls.
     #[must_use]
-    pub fn bulkhead_line(self, bulkhead: Arc<Bulkhead>) -> Self {
+    pub fn queued_bulkhead(self, bulkhead: Arc<Bulkhead>) -> Self {
         self.gate("bulkhead line", Arc::new(BulkheadLine::new(bulkhead)))
+    }
+
+    /// Adds a fixed concurrency limit that queues excess calls.
+    ///
+    /// Superseded by [`queued_bulkhead`](Self::queued_bulkhead), which does the same.
+    #[must_use]
+    pub fn bulkhead_line(self, bulkhead: Arc<Bulkhead>) -> Self {
+        self.queued_bulkhead(bulkhead)
     }
 
     /// Adds a rate limiter that queues calls fairly by tenant. It must use the pipeline's clock.

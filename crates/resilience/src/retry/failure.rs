@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_core::Outcome;
 
 /// A classified failure: its outcome, whether it is transient, and any retry hint. See
-/// [`Call::judged`](crate::Call::judged) for an example.
+/// [`Call::classify`](crate::Call::classify) for an example.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Failure {
     outcome: Outcome,
@@ -86,7 +86,7 @@ impl Failure {
     /// Creates a server failure that a retry cannot fix.
     ///
     /// Circuit breakers still count it. For client errors, such as an invalid argument or a missing permission, use
-    /// [`Verdict::Neither`](crate::Verdict::Neither).
+    /// [`Verdict::IGNORE`](crate::Verdict::IGNORE).
     pub const fn permanent(outcome: Outcome) -> Self {
         Self::with_cause(Cause::Permanent, outcome)
     }

@@ -14,7 +14,7 @@ type Retrying<Op> = Call<Arc<Pipeline<TokioClock>>, TokioClock, Op, ByResult>;
 /// No attempt starts after 30 s, but a running one is not cancelled unless you set a deadline with [`Call::until`].
 /// [`retry_if`](super::retry_if) takes a predicate and returns the function's own error.
 ///
-/// Any `Err` is retried, unless you classify it with [`Call::judged`]. There is no retry budget; for that or other
+/// Any `Err` is retried, unless you classify it with [`Call::classify`]. There is no retry budget; for that or other
 /// settings, use [`RetryPolicy::run`].
 ///
 /// ```

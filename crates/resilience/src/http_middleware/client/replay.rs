@@ -99,7 +99,7 @@ where
         let inner =
             Routed { inner: std::mem::replace(&mut self.inner, clone), route, classify: layer.classify };
         let attempts = Attempts { inner, wrap: *wrap, deadline };
-        let layer = pipelines.get(is_idempotent).judged(judge).with_context(context);
+        let layer = pipelines.get(is_idempotent).classify(judge).with_context(context);
         let call = layer.until_body_ends().layer(attempts).call(Request::from_parts(parts, body));
         Box::pin(async move { call.await.map_err(|error| explain(error, is_grpc)) })
     }
