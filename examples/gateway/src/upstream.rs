@@ -314,7 +314,7 @@ impl Upstream {
 fn classify(status: StatusCode, _: &HeaderMap) -> Verdict {
     match status.as_u16() {
         500 | 502..=504 => ByStatus::classify(status, &HeaderMap::new()),
-        _ => Verdict::Neither,
+        _ => Verdict::IGNORE,
     }
 }
 
