@@ -11,7 +11,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let (nodes, carts) = ([1, 2, 3].map(NodeId::new), KeyspaceId::new(1));
     let start = async |id: u64| -> Result<Store, Box<dyn std::error::Error>> {
         let config = Config::for_node(id).keyspace(carts, Keyspace::CAUSAL);
-        let builder = Store::builder(Arc::new(network.join(id.into())), MemoryStorage::drawn()?, config);
+        let builder = Store::builder(Arc::new(network.join(id.into())), MemoryStorage::random()?, config);
         let store = builder.seed(Seed::new("memory:1, memory:2, memory:3", 3)).start().await?;
         store.ready().await?;
         Ok(store)

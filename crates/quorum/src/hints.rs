@@ -38,9 +38,10 @@ use crate::types::io::HintId;
 pub struct Shelf {
     log: Box<dyn HintLog>,
     limits: HintLimits,
-    rows: BTreeMap<NodeId, Row>,
+    targets: BTreeMap<NodeId, TargetQueue>,
     /// Hints in flight, and their positions.
-    flying: BTreeMap<HintId, (NodeId, u64)>,
+    in_flight: BTreeMap<HintId, (NodeId, u64)>,
+    /// The ID of the latest replay.
     last: u64,
     /// The first index of a new queue. It exceeds all earlier ones, so that a late reply matches no other hint.
     next: u64,
@@ -56,29 +57,30 @@ pub struct Shelf {
 
 /// The hints for one target, oldest first.
 #[derive(Debug, Default)]
-struct Row {
+struct TargetQueue {
     /// The index of the first hint.
     first: u64,
-    hints: VecDeque<Kept>,
+    hints: VecDeque<QueuedHint>,
     /// The index of the first hint that was never replayed.
-    fresh: u64,
+    unsent: u64,
     /// The hints whose replay failed, with their retry times.
-    again: BTreeSet<(Time, u64)>,
+    retries: BTreeSet<(Time, u64)>,
     /// The number of undelivered hints.
     left: usize,
     /// The index below which the log was told to remove hints.
     trimmed: u64,
-    /// Their size in the log, including delivered hints that follow undelivered ones.
+    /// The hints' size in the log, including delivered hints that follow undelivered ones.
     bytes: u64,
-    flying: usize,
+    in_flight: usize,
     /// Whether the target answered the latest replay.
     is_reached: bool,
-    at: Time,
-    pause: Duration,
+    /// When the rate limit and the backoff allow the next replay.
+    replay_at: Time,
+    backoff: Duration,
 }
 
 #[derive(Debug)]
-struct Kept {
+struct QueuedHint {
     /// The wall-clock time at which the hint was stored.
     at: Time,
     bytes: u64,
@@ -88,7 +90,7 @@ struct Kept {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum State {
     Waiting,
-    Flying,
+    InFlight,
     Refused,
     Done,
 }
@@ -113,25 +115,25 @@ impl Shelf {
     ///
     /// Fails if the log cannot be read.
     pub fn new(mut log: Box<dyn HintLog>, limits: HintLimits) -> Result<Self, StorageError> {
-        let mut rows: BTreeMap<NodeId, Row> = BTreeMap::new();
+        let mut targets: BTreeMap<NodeId, TargetQueue> = BTreeMap::new();
         for KeptHint { owner, index, bytes } in log.recover()? {
-            let row = rows.entry(owner).or_default();
-            if row.hints.is_empty() {
-                row.first = index;
-                row.fresh = index;
-                row.trimmed = index;
+            let queue = targets.entry(owner).or_default();
+            if queue.hints.is_empty() {
+                queue.first = index;
+                queue.unsent = index;
+                queue.trimmed = index;
             }
             // An unreadable hint is dropped when it is due.
-            let before = row.hints.back().map_or(Time::ZERO, |hint| hint.at);
+            let before = queue.hints.back().map_or(Time::ZERO, |hint| hint.at);
             let at = Hint::decode(&bytes).map_or(before, |hint| hint.at);
-            row.push(at, bytes.len() as u64);
+            queue.push(at, bytes.len() as u64);
         }
-        let next = rows.values().map(Row::end).max().unwrap_or(0);
+        let next = targets.values().map(TargetQueue::end).max().unwrap_or(0);
         Ok(Self {
             log,
             limits,
-            rows,
-            flying: BTreeMap::new(),
+            targets,
+            in_flight: BTreeMap::new(),
             last: 0,
             next,
             has_failed: false,
@@ -144,7 +146,7 @@ impl Shelf {
 
     /// The number of undelivered hints.
     pub fn len(&self) -> usize {
-        self.rows.values().map(|row| row.left).sum()
+        self.targets.values().map(|queue| queue.left).sum()
     }
 
     /// The number of hints that expired undelivered since startup.
@@ -159,7 +161,7 @@ impl Shelf {
 
     /// Whether the queue is empty.
     pub fn is_empty(&self) -> bool {
-        self.rows.is_empty()
+        self.targets.is_empty()
     }
 
     /// Whether the log's calls may block.
@@ -182,20 +184,23 @@ impl Shelf {
     ) -> Result<bool, StorageError> {
         let bytes = Hint { at: wall, key: key.clone(), record: record.clone() }.encode();
         let room = self.limits.bytes_max.checked_sub(bytes.len() as u64);
-        let Some(room) = room.filter(|_| !self.has_failed) else { return Ok(false) };
+        let Some(room) = room else { return Ok(false) };
+        if self.has_failed {
+            return Ok(false);
+        }
         if self.is_full {
             match self.sync() {
                 Err(StorageError::Full) => return Ok(false),
                 synced => synced?,
             }
         }
-        if let Some(row) = self.rows.get_mut(&owner) {
-            let made = row.make_room(room, &mut *self.log, owner);
-            if !made.inspect_err(|_| self.has_failed = true)? {
+        if let Some(queue) = self.targets.get_mut(&owner) {
+            let has_room = queue.make_room(room, &mut *self.log, owner);
+            if !has_room.inspect_err(|_| self.has_failed = true)? {
                 return Ok(false);
             }
         }
-        let index = self.rows.get(&owner).map_or(self.next, Row::end);
+        let index = self.targets.get(&owner).map_or(self.next, TargetQueue::end);
         match self.log.append(owner, index, &bytes) {
             Ok(()) => {}
             Err(StorageError::Full) => return Ok(false),
@@ -205,13 +210,13 @@ impl Shelf {
             }
         }
         self.next = self.next.max(index + 1);
-        let row = self.rows.entry(owner).or_default();
-        if row.hints.is_empty() {
-            row.first = index;
-            row.fresh = index;
-            row.trimmed = index;
+        let queue = self.targets.entry(owner).or_default();
+        if queue.hints.is_empty() {
+            queue.first = index;
+            queue.unsent = index;
+            queue.trimmed = index;
         }
-        row.push(wall, bytes.len() as u64);
+        queue.push(wall, bytes.len() as u64);
         Ok(true)
     }
 
@@ -239,7 +244,7 @@ impl Shelf {
         if self.has_failed {
             return Ok(Vec::new());
         }
-        self.look(now, wall).inspect_err(|_| self.has_failed = true)
+        self.collect_due(now, wall).inspect_err(|_| self.has_failed = true)
     }
 
     /// Writes the buffered hints without a sync. A full disk is left to the sync that follows.
@@ -251,86 +256,87 @@ impl Shelf {
         }
     }
 
-    fn look(&mut self, now: Time, wall: Time) -> Result<Vec<Due>, StorageError> {
-        if *self.mark_at.get_or_insert(now + EACH) <= now {
+    fn collect_due(&mut self, now: Time, wall: Time) -> Result<Vec<Due>, StorageError> {
+        if *self.mark_at.get_or_insert(now + POLL_INTERVAL) <= now {
             match self.log.mark() {
                 Err(StorageError::Full) => {}
                 marked => marked?,
             }
         }
         let mut due = Vec::new();
-        for (owner, row) in &mut self.rows {
+        for (owner, queue) in &mut self.targets {
             // Expired hints could restore a value whose tombstone has been purged.
-            while row.hints.front().is_some_and(|hint| hint.at + self.limits.life <= wall) {
-                let left = row.left;
-                row.done(row.first);
-                self.expired += (left - row.left) as u64;
-                row.drop_done();
+            while queue.hints.front().is_some_and(|hint| hint.at + self.limits.life <= wall) {
+                let left = queue.left;
+                queue.done(queue.first);
+                self.expired += (left - queue.left) as u64;
+                queue.drop_done();
             }
-            let window = if row.is_reached { WINDOW } else { 1 };
-            while row.flying < window && row.at <= now + EACH {
-                let Some(index) = row.next(now) else { break };
+            // One hint probes a target that may be down. Only a target that answers gets many at once.
+            let window = if queue.is_reached { WINDOW } else { 1 };
+            while queue.in_flight < window && queue.replay_at <= now + POLL_INTERVAL {
+                let Some(index) = queue.next(now) else { break };
                 let bytes = self.log.read(*owner, index)?;
                 let Some(Hint { key, record, .. }) = bytes.and_then(|bytes| Hint::decode(&bytes).ok()) else {
-                    row.done(index);
+                    queue.done(index);
                     continue;
                 };
-                let Some(hint) = row.hint(index) else { continue };
-                hint.state = State::Flying;
+                let Some(hint) = queue.hint(index) else { continue };
+                hint.state = State::InFlight;
                 let pause = hint.bytes * 1_000_000_000 / self.limits.bytes_per_second;
-                row.flying += 1;
-                row.at = row.at.max(now) + Duration::from_nanos(pause);
+                queue.in_flight += 1;
+                queue.replay_at = queue.replay_at.max(now) + Duration::from_nanos(pause);
                 self.last += 1;
                 let id = HintId(self.last);
-                self.flying.insert(id, (*owner, index));
+                self.in_flight.insert(id, (*owner, index));
                 due.push(Due { id, owner: *owner, key, record });
             }
-            row.drop_done();
-            row.trim(&mut *self.log, *owner)?;
+            queue.drop_done();
+            queue.trim(&mut *self.log, *owner)?;
         }
-        self.rows.retain(|_, row| !row.hints.is_empty());
+        self.targets.retain(|_, queue| !queue.hints.is_empty());
         Ok(due)
     }
 
     /// Records the result of a replay.
     pub fn replayed(&mut self, now: Time, id: HintId, delivery: Delivery) {
-        let Some((owner, index)) = self.flying.remove(&id) else { return };
-        let Some(row) = self.rows.get_mut(&owner) else { return };
-        row.flying = row.flying.saturating_sub(1);
-        row.is_reached = delivery != Delivery::Unanswered;
-        if row.is_reached {
-            row.pause = Duration::ZERO;
+        let Some((owner, index)) = self.in_flight.remove(&id) else { return };
+        let Some(queue) = self.targets.get_mut(&owner) else { return };
+        queue.in_flight = queue.in_flight.saturating_sub(1);
+        queue.is_reached = delivery != Delivery::Unanswered;
+        if queue.is_reached {
+            queue.backoff = Duration::ZERO;
         } else {
             // Hints that fail together count as one failure.
-            let factor = if row.flying == 0 { 2 } else { 1 };
-            row.pause = (row.pause * factor).clamp(BACKOFF_MIN, BACKOFF_MAX);
-            row.at = row.at.max(now + row.pause);
+            let factor = if queue.in_flight == 0 { 2 } else { 1 };
+            queue.backoff = (queue.backoff * factor).clamp(BACKOFF_MIN, BACKOFF_MAX);
+            queue.replay_at = queue.replay_at.max(now + queue.backoff);
         }
-        let Some(hint) = row.hint(index).filter(|hint| hint.state == State::Flying) else { return };
+        let Some(hint) = queue.hint(index).filter(|hint| hint.state == State::InFlight) else { return };
         match delivery {
             Delivery::Done => {
-                row.done(index);
+                queue.done(index);
                 self.delivered += 1;
             }
             Delivery::Refused => {
                 hint.state = State::Refused;
-                row.again.insert((now + REFUSED_PAUSE, index));
+                queue.retries.insert((now + REFUSED_PAUSE, index));
             }
             Delivery::Unanswered => {
                 hint.state = State::Waiting;
-                row.again.insert((now, index));
+                queue.retries.insert((now, index));
             }
         }
     }
 }
 
-impl Row {
+impl TargetQueue {
     /// The index of the next hint.
     fn end(&self) -> u64 {
         self.first + self.hints.len() as u64
     }
 
-    fn hint(&mut self, index: u64) -> Option<&mut Kept> {
+    fn hint(&mut self, index: u64) -> Option<&mut QueuedHint> {
         self.hints.get_mut(index.checked_sub(self.first)? as usize)
     }
 
@@ -339,19 +345,19 @@ impl Row {
         for earlier in self.hints.iter_mut().rev().take_while(|earlier| earlier.at > at) {
             earlier.at = at;
         }
-        self.hints.push_back(Kept { at, bytes, state: State::Waiting });
+        self.hints.push_back(QueuedHint { at, bytes, state: State::Waiting });
         self.bytes += bytes;
         self.left += 1;
     }
 
     /// The next hint to replay. They take turns, so that an undeliverable one does not block the others.
     fn next(&mut self, now: Time) -> Option<u64> {
-        if self.fresh < self.end() {
-            self.fresh += 1;
-            return Some(self.fresh - 1);
+        if self.unsent < self.end() {
+            self.unsent += 1;
+            return Some(self.unsent - 1);
         }
-        while self.again.first().is_some_and(|(at, _)| *at <= now) {
-            let (_, index) = self.again.pop_first()?;
+        while self.retries.first().is_some_and(|(at, _)| *at <= now) {
+            let (_, index) = self.retries.pop_first()?;
             if self.hint(index).is_some_and(|hint| hint.state != State::Done) {
                 return Some(index);
             }
@@ -373,7 +379,7 @@ impl Row {
             self.first += 1;
             self.hints.pop_front();
         }
-        self.fresh = self.fresh.max(self.first);
+        self.unsent = self.unsent.max(self.first);
     }
 
     fn trim(&mut self, log: &mut dyn HintLog, owner: NodeId) -> Result<(), StorageError> {
@@ -395,9 +401,10 @@ impl Row {
         Ok(self.bytes <= bytes)
     }
 }
+
 impl fmt::Debug for Shelf {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Shelf").field("hints", &self.len()).field("owners", &self.rows.len()).finish()
+        f.debug_struct("Shelf").field("hints", &self.len()).field("owners", &self.targets.len()).finish()
     }
 }
 
@@ -439,7 +446,7 @@ const VERSION: u8 = 1;
 /// The maximum number of hints in flight to one target.
 const WINDOW: usize = 64;
 /// The approximate interval between calls of [`Shelf::due`].
-const EACH: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The initial and the maximum backoff for an unreachable target.
 const BACKOFF_MIN: Duration = Duration::from_millis(500);
 const BACKOFF_MAX: Duration = Duration::from_secs(30);

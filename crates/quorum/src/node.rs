@@ -1,4 +1,15 @@
-//! The leaderless state machine. It owns the components and routes inputs and results between them.
+//! The node: one member's whole protocol, as a sans-IO state machine.
+//!
+//! [`Node`] owns the components of [`replication`](crate::replication) and [`maintenance`](crate::maintenance), and routes inputs and
+//! results between them. Start reading at its `handle`.
+//!
+//! | Module | Task |
+//! |---|---|
+//! | [`recovery`] | builds the node from its stored metadata |
+//! | [`dispatch`] | passes each message and storage result to its component |
+//! | [`reconfigure`] | restarts components when the view or the roster changes |
+//! | [`control`] | handles the operator's inputs and the messages of membership changes |
+//! | `fitness`, `redundancy` | tell whether the node is healthy, and whether it may stop |
 
 mod control;
 mod dispatch;
@@ -28,8 +39,16 @@ use crate::replication::membership::Membership;
 use crate::replication::peers::Peers;
 use crate::replication::replica::{Job, Replica};
 use crate::replication::scan::Scans;
+#[cfg(feature = "scan")]
+use crate::replication::scan::listing::Keys;
+#[cfg(feature = "driver")]
+use crate::types::envelope::addresses::Addresses;
 use crate::types::envelope::compat;
+#[cfg(feature = "driver")]
+use crate::types::error::Error;
 use crate::types::io::{Input, Output};
+#[cfg(feature = "scan")]
+use crate::types::level::Level;
 use crate::types::message::Epoch;
 use crate::types::progress::Progress;
 use crate::types::view::View;
@@ -105,8 +124,8 @@ impl Node {
             node: self.cx.config.node,
             store: self.cx.store,
             epoch: self.cx.epoch,
-            is_full: self.cx.standing.is_full,
-            filled: self.cx.standing.filled,
+            is_full: self.cx.standing.is_caught_up,
+            filled: self.cx.standing.transferred_epoch,
             operations: self.coordinator.len(),
             lacks: self.lacks(false),
             requests: self.replica.waiting() + self.cx.outbox.deferred_len(),
@@ -149,7 +168,7 @@ impl Node {
 
     /// Whether the node has caught up, and its peers have had the chance to show that its storage is out of date.
     pub fn is_ready(&self) -> bool {
-        self.cx.standing.is_full && !self.peers.is_starting()
+        self.cx.standing.is_caught_up && !self.peers.is_starting()
     }
 
     /// Lowers the internal caps on queued work, so that a simulation can exceed them. It is not part of the public API.
@@ -158,6 +177,7 @@ impl Node {
         self.cx.cap_max = max.max(1);
     }
 
+    /// The nodes that state transfer or the agreement on a view waits for. The sources of a merge count only if `merges`.
     fn lacks(&self, merges: bool) -> Vec<NodeId> {
         let mut lacks = self.transfer.unfinished_sources(&self.cx, merges);
         lacks.extend(self.membership.agreement.silent(&self.cx));
@@ -166,6 +186,7 @@ impl Node {
         lacks
     }
 
+    /// Gives each component the chance to do the work that is due.
     fn run_timers(&mut self) {
         if self.peers.wake_start(&mut self.cx) {
             self.release_held();
@@ -212,15 +233,13 @@ impl Node {
         &mut self,
         from: quorate_storage::Key,
         limit: usize,
-        level: crate::types::level::Level,
+        level: Level,
         deadline: Time,
     ) -> u64 {
         self.scans.start(&mut self.cx, from, limit, level, deadline)
     }
 
-    pub(crate) fn finished_lists(
-        &mut self,
-    ) -> Vec<(u64, Result<crate::replication::scan::listing::Keys, crate::types::error::Error>)> {
+    pub(crate) fn finished_lists(&mut self) -> Vec<(u64, Result<Keys, Error>)> {
         self.scans.take_finished()
     }
 }
@@ -228,11 +247,7 @@ impl Node {
 #[cfg(feature = "driver")]
 impl Node {
     /// The result of submitting a view `waited` ago, once there is one.
-    pub(crate) fn view_outcome(
-        &self,
-        view: &View,
-        waited: std::time::Duration,
-    ) -> Option<Result<(), crate::types::error::Error>> {
+    pub(crate) fn view_outcome(&self, view: &View, waited: std::time::Duration) -> Option<Result<(), Error>> {
         self.membership.outcome(&self.cx, &self.peers, view, waited)
     }
 
@@ -241,7 +256,7 @@ impl Node {
     }
 
     /// The known addresses of nodes. Add this node's own, and a seed's, before the first input.
-    pub(crate) fn addresses(&mut self) -> &mut crate::types::envelope::addresses::Addresses {
+    pub(crate) fn addresses(&mut self) -> &mut Addresses {
         &mut self.peers.addresses
     }
 
@@ -327,7 +342,7 @@ impl Core for Node {
             self.membership.deadline(),
             self.coordinator.deadline(),
             self.handoff.deadline(),
-            self.transfer.deadline().filter(|_| self.may_pull()),
+            if self.may_pull() { self.transfer.deadline() } else { None },
             self.storage_scan.deadline(),
             self.maintenance.anti_entropy.deadline(&self.cx),
             self.maintenance.tombstones.schedule.deadline(),

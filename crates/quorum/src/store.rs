@@ -1,4 +1,8 @@
 //! The async API: a running node and its keyspace handles.
+//!
+//! A call on a keyspace handle becomes an operation in [`handle`]. The [`host`] feeds it to the [`Node`](crate::node::Node) on the node's
+//! task, and carries out the node's outputs: messages go to the transport, and reads and writes to the [`disk`] worker. A client's handles
+//! send their operations through [`remote`] to another process's [`server`] instead. This layer makes no protocol decision.
 
 #[macro_use]
 mod options;

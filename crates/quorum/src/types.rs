@@ -1,4 +1,14 @@
-//! The values that all layers share, and their encodings. It does no I/O.
+//! The values that all layers share, and their encodings. This layer does no I/O.
+//!
+//! | Concept | Module |
+//! |---|---|
+//! | The members, and a key's preference list (Dynamo, sections 4.2 and 4.3) | [`view`] |
+//! | R and W, and how a quorum is counted (section 4.5) | [`level`], [`tally`] |
+//! | A key's versions, and how two copies merge (section 4.4) | [`record`], [`version`], [`crdt`] |
+//! | A client's operations, sessions and errors | [`operation`], [`session`], [`error`] |
+//! | What nodes send each other | [`message`], [`envelope`], [`wire`] |
+//! | What a node and its driver exchange | [`io`], [`progress`] |
+//! | Settings | [`config`], [`keyspace`], [`layout`] |
 
 pub mod config;
 pub(crate) mod crdt;

@@ -1,3 +1,5 @@
+//! The storage interface of the hint queue.
+
 use bytes::Bytes;
 use quorate_core::{ClusterId, NodeId};
 use quorate_storage::StorageError;

@@ -1,3 +1,5 @@
+//! A hint log in memory.
+
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -39,7 +41,9 @@ impl HintLog for HintsInMemory {
 
     fn remove_before(&mut self, owner: NodeId, index: u64) -> Result<(), StorageError> {
         let removed: Vec<_> = self.0.range((owner, 0)..(owner, index)).map(|(place, _)| *place).collect();
-        removed.iter().for_each(|place| drop(self.0.remove(place)));
+        for place in &removed {
+            self.0.remove(place);
+        }
         Ok(())
     }
 

@@ -100,9 +100,13 @@ impl HintLog for SharedHints {
             hint.index = prefix.first + prefix.count;
             prefix.count += 1;
         }
-        logged.iter_mut().for_each(|hint| hint.index += inner.prefix(hint.owner).count);
+        for hint in &mut logged {
+            hint.index += inner.prefix(hint.owner).count;
+        }
         hints.append(&mut logged);
-        hints.iter().for_each(|hint| inner.note(hint.owner, hint.index));
+        for hint in &hints {
+            inner.note(hint.owner, hint.index);
+        }
         Ok(hints)
     }
 

@@ -1,3 +1,5 @@
+//! A hint log in a write-ahead log of its own.
+
 use std::fmt;
 use std::path::Path;
 

@@ -1,8 +1,16 @@
-//! Anti-entropy: replicas compare their records and exchange the differences.
+//! Anti-entropy (Dynamo, section 4.7): replicas compare their records in the background, and exchange those that differ.
 //!
-//! A node keeps one [`Summary`] per replica set that it belongs to, and updates it on each write. It runs one
-//! [`reconcile`](quorate_storage::reconcile) session at a time, with each peer in turn. Only current members take part; joining
-//! members get state transfer.
+//! It repairs what hinted handoff and read repair miss. Dynamo compares Merkle trees. Here, each version of a key is an item of a
+//! set, and two replicas [`reconcile`](quorate_storage::reconcile) their sets with coded symbols. The traffic of a comparison grows with
+//! the number of differences, and not with the number of keys.
+//!
+//! 1. A node keeps one [`Summary`] for each replica set that it belongs to, and queues each write for it ([`AntiEntropy::changed`]).
+//! 2. It starts a [`session`] with each peer of each replica set in turn ([`AntiEntropy::wake`]). The session finds the items that
+//!    only one side has.
+//! 3. Each side sends the records of those items through its [`push`] queue, as ordinary writes. The receiver merges them, so neither
+//!    side needs to know which version is the newer one.
+//!
+//! Only current members that have caught up take part. The others get a [state transfer](crate::maintenance::state_transfer).
 
 mod push;
 mod session;
@@ -26,20 +34,24 @@ use crate::replication::context::Ctx;
 /// The summaries of this node's records, and the sessions in progress.
 #[derive(Clone, Debug)]
 pub(crate) struct AntiEntropy {
-    /// By replica set, sorted.
+    /// The summaries by replica set, whose nodes are sorted.
     summaries: BTreeMap<Vec<NodeId>, Summary<Key>>,
-    /// Changes that are not in the summaries yet, and their keys, oldest first.
+    /// The changes that are not in the summaries yet.
     changed: KeyMap<Versions>,
+    /// The keys of `changed`, oldest first.
     order: VecDeque<Key>,
     /// Peers' messages that wait until the summaries are up to date.
     asked: BTreeMap<NodeId, Question>,
+    /// The session that this node has started.
     outgoing: Option<Outgoing>,
-    /// By initiator.
+    /// The sessions that peers have started, by peer.
     incoming: BTreeMap<NodeId, Incoming>,
     work: Work,
+    /// The number of sessions that this node has started, which is the ID of the latest.
     sessions: u64,
     /// The replica set and peer of the last session.
     last: Option<(Vec<NodeId>, NodeId)>,
+    /// When to start the next session.
     next: Time,
     /// Whether the storage scan has reported all records.
     is_enabled: bool,
@@ -109,8 +121,12 @@ impl AntiEntropy {
         self.order.is_empty()
     }
 
+    /// Replaces a key's item in the summary of its replica set.
     fn apply_change(&mut self, cx: &Ctx, key: Key, before: Option<u128>, after: Option<u128>) {
-        let Some(config) = cx.config.anti_entropy.filter(|_| before != after) else { return };
+        if before == after {
+            return;
+        }
+        let Some(config) = cx.config.anti_entropy else { return };
         let owners = cx.owners(&key);
         if owners.current.len() < 2 || !owners.has_current(cx.config.node) {
             return;
@@ -156,7 +172,7 @@ impl AntiEntropy {
     }
 
     fn can_compare(&self, cx: &Ctx) -> bool {
-        cx.config.anti_entropy.is_some() && cx.standing.is_full && self.is_enabled
+        cx.config.anti_entropy.is_some() && cx.standing.is_caught_up && self.is_enabled
     }
 
     /// Continues the sessions in progress, and starts the next one if it is due.
@@ -179,6 +195,11 @@ impl AntiEntropy {
         if !self.apply_changes(cx, CHANGES_PER_TURN) {
             return;
         }
+        self.start_next_session(cx);
+    }
+
+    /// Starts a session with the next pair of a replica set and a live peer, round robin.
+    fn start_next_session(&mut self, cx: &mut Ctx) {
         let Some(every) = cx.config.anti_entropy.map(|config| config.every) else { return };
         let this = cx.config.node;
         let suspected = &cx.suspected;

@@ -67,7 +67,7 @@ impl Cleanup {
     pub(crate) fn wake(&mut self, cx: &mut Ctx, coordinator: &mut Coordinator) {
         let Some(now) = cx.clock.time(cx.now) else { return };
         while let Some((time, key)) = self.schedule.next(now) {
-            if cx.standing.is_full && !coordinator.run_background(cx, key.clone(), Background::Cleanup) {
+            if cx.standing.is_caught_up && !coordinator.run_background(cx, key.clone(), Background::Cleanup) {
                 return self.schedule.pause(now);
             }
             let retry = now + RETRY.min(cx.config.tombstones_after / 2);

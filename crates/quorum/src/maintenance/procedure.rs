@@ -60,8 +60,9 @@ struct Run {
 }
 
 enum Step {
+    /// The procedure waits for these nodes.
     Wait(Phase, Vec<NodeId>),
-    /// With the removed nodes that are silent.
+    /// The procedure has succeeded. The nodes are the removed ones that are silent.
     Done(Vec<NodeId>),
 }
 
@@ -106,9 +107,13 @@ impl Procedures {
 
     /// Notifies each procedure of the new view. One that missed a view could keep undoing another's work.
     pub(crate) fn view_changed(&mut self, cx: &Ctx) {
-        self.joining.take_if(|_| cx.view.member(cx.config.node).is_some());
+        if cx.view.member(cx.config.node).is_some() {
+            self.joining = None;
+        }
         self.join_watch = JoinWatch::of_current_view(cx);
-        self.running.values_mut().for_each(|(_, run)| run.poll_at = cx.now);
+        for (_, run) in self.running.values_mut() {
+            run.poll_at = cx.now;
+        }
     }
 
     /// Lets the changes that remove a node proceed without it.
@@ -145,15 +150,19 @@ impl Procedures {
     }
 
     pub(crate) fn wake(&mut self, cx: &mut Ctx, peers: &Peers, membership: &mut Membership) {
-        self.joining.iter_mut().for_each(|joining| joining.wake(cx, peers, membership));
+        if let Some(joining) = &mut self.joining {
+            joining.wake(cx, peers, membership);
+        }
         if let Some(watch) = &mut self.join_watch {
             watch.wake(cx, peers, membership);
         }
         self.running.retain(|id, (procedure, run)| {
-            let is_due = run.poll_at <= cx.now;
-            let result =
-                is_due.then(|| run.step(cx, peers, membership, procedure)).and_then(Result::transpose);
-            result.map(|result| self.finished.push((*id, result))).is_none()
+            if run.poll_at > cx.now {
+                return true;
+            }
+            let Some(result) = run.step(cx, peers, membership, procedure).transpose() else { return true };
+            self.finished.push((*id, result));
+            false
         });
     }
 }
@@ -177,6 +186,7 @@ impl Run {
         }
     }
 
+    /// Does what the goal needs next, and polls the nodes. Returns `None` while the procedure goes on.
     fn step(
         &mut self,
         cx: &mut Ctx,
@@ -187,7 +197,9 @@ impl Run {
         self.poll_at = cx.now + cx.config.resend_after;
         if std::mem::replace(&mut self.epoch, cx.epoch) != cx.epoch {
             // What was reported before a change began concerns an earlier one.
-            self.lost.retain(|_| cx.view.next.is_none());
+            if cx.view.next.is_some() {
+                self.lost.clear();
+            }
             self.token = cx.rng.next_u64();
             self.reports = BTreeMap::new();
             self.progressed = cx.now;
@@ -200,16 +212,19 @@ impl Run {
             }
             Procedure::Repair => self.repair(cx, peers)?,
         };
-        (self.phase, self.waiting_for) = match step {
+        match step {
             Step::Done(unreachable) => {
                 let lost_keys = self.lost.iter().cloned().collect();
                 return Ok(Some(Completed { view: cx.view.clone(), unreachable, lost_keys }));
             }
-            Step::Wait(phase, nodes) => (phase, BTreeSet::from_iter(nodes).into_iter().collect()),
-        };
-        if cx.now.since(self.progressed) >= cx.config.resend_after.saturating_mul(STALL) {
+            Step::Wait(phase, nodes) => {
+                self.phase = phase;
+                self.waiting_for = BTreeSet::from_iter(nodes).into_iter().collect();
+            }
+        }
+        if cx.now.since(self.progressed) >= cx.config.resend_after.saturating_mul(STALL_INTERVALS) {
             // The nodes that answer are not the cause, unless all do.
-            let silent = self.silent(cx, self.waiting_for.iter().copied(), FRESH);
+            let silent = self.silent(cx, self.waiting_for.iter().copied(), ALIVE_INTERVALS);
             let waiting_for = if silent.is_empty() { self.waiting_for.clone() } else { silent };
             let outcome = if self.has_acted { Outcome::Unknown } else { Outcome::NotDone };
             return Err(ProcedureError::Stalled { phase: self.phase, waiting_for, outcome });
@@ -221,6 +236,7 @@ impl Run {
         Ok(None)
     }
 
+    /// The next step of a repair: each member must merge the records of all others.
     fn repair(&mut self, cx: &Ctx, peers: &Peers) -> Result<Step, ProcedureError> {
         if cx.view.next.is_some() {
             return Ok(Step::Wait(Phase::Queued, self.behind(cx.view.nodes(), |report| report.is_caught_up)));
@@ -269,7 +285,9 @@ impl Run {
     /// The nodes that are not known to be up in this epoch. Fails if one cannot take part.
     fn absent(&self, cx: &Ctx, peers: &Peers, nodes: Vec<NodeId>) -> Result<Vec<NodeId>, ProcedureError> {
         // What is known of a node may come from a process that was just restarted.
-        if !self.has_acted && cx.now.since(self.started) >= cx.config.resend_after.saturating_mul(FRESH) {
+        if !self.has_acted
+            && cx.now.since(self.started) >= cx.config.resend_after.saturating_mul(ALIVE_INTERVALS)
+        {
             if let Some(node) = nodes.iter().find(|node| peers.is_older(**node)) {
                 return Err(ProcedureError::OlderRelease(*node));
             }
@@ -277,7 +295,7 @@ impl Run {
                 return Err(ProcedureError::Mismatch { peer, field });
             }
         }
-        let mut absent = self.silent(cx, nodes.iter().copied(), FRESH);
+        let mut absent = self.silent(cx, nodes.iter().copied(), ALIVE_INTERVALS);
         absent.extend(unfit(peers).map(|(peer, _)| peer).filter(|peer| nodes.contains(peer)));
         absent.extend(nodes.into_iter().filter(|node| !self.reports.contains_key(node)));
         Ok(absent)
@@ -291,5 +309,5 @@ fn unfit(peers: &Peers) -> impl Iterator<Item = (NodeId, &'static str)> {
 
 const RUNNING_MAX: usize = 64;
 /// In resend intervals: how long an answer shows that a node is up, and how long a procedure waits without progress.
-const FRESH: u32 = 10;
-const STALL: u32 = 600;
+const ALIVE_INTERVALS: u32 = 10;
+const STALL_INTERVALS: u32 = 600;

@@ -76,7 +76,9 @@ impl RecordRepair {
     }
 
     fn retry(&mut self, cx: &Ctx, keys: BTreeSet<Key>) {
-        keys.iter().for_each(|key| _ = self.schedule.insert(key, cx.now, usize::MAX));
+        for key in &keys {
+            self.schedule.insert(key, cx.now, usize::MAX);
+        }
     }
 
     /// Whether no record is known or suspected to be damaged.

@@ -28,7 +28,10 @@ impl Schedule {
 
     /// The first entry, if it is due.
     pub(crate) fn next(&self, now: Time) -> Option<(Time, Key)> {
-        self.deadline().filter(|deadline| *deadline <= now).and_then(|_| self.first().cloned())
+        if self.deadline()? > now {
+            return None;
+        }
+        self.first().cloned()
     }
 
     /// Waits for the coordinator to have room for another background operation.

@@ -7,7 +7,8 @@
 //! It also pulls from all other members that answer, because a write at level ONE may be on just one. A forsaken
 //! member answers with what it has, so only a silent one costs data.
 //!
-//! The first replica of a key sends its record, and the others send digests.
+//! The first source that has a key sends its record, and the others send digests. This file starts and ends a transfer, [`receiver`]
+//! pulls its pages, and [`source`] serves them.
 
 mod checkpoint;
 mod gainers;
@@ -51,8 +52,10 @@ pub(crate) struct StateTransfer {
     pub(crate) lost: Lost,
 }
 
+/// What a transfer is for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Mode {
+    /// The node fetches and stores the keys that it lacks.
     Pull,
     /// Nothing is stored: a pull only shows that its source has caught up, before this node erases its records.
     Probe,
@@ -107,9 +110,9 @@ impl StateTransfer {
         self.active = None;
         self.merges.refresh_at = refresh_time(cx);
         let this = cx.config.node;
-        let is_lost = cx.is_member() && !cx.standing.is_full;
+        let is_lost = cx.is_member() && !cx.standing.is_caught_up;
         let joins = cx.view.next.iter().flatten().any(|member| member.node == this);
-        if !is_lost && (!joins || cx.standing.filled >= cx.view.epoch) {
+        if !is_lost && (!joins || cx.standing.transferred_epoch >= cx.view.epoch) {
             return;
         }
         let replicas = usize::from(cx.view.replicas).min(cx.view.members.len());
@@ -123,8 +126,9 @@ impl StateTransfer {
         let is_source = |node: &NodeId| (*node != this || checks_itself) && !has_all;
         let others = cx.view.members.iter().map(|member| member.node).filter(is_source);
         let sources = others.map(|node| (node, cursor(node).unwrap_or_default())).collect();
-        let is_bootstrap = cx.standing.is_founding && is_lost;
-        // Without the lost store, an acknowledged write is on one node fewer than a majority.
+        let is_bootstrap = cx.standing.is_bootstrapping && is_lost;
+        // An acknowledged write is on a majority of its replicas, so skipping fewer sources than that cannot miss it. If this
+        // node has lost its store, the write may be left on one node fewer.
         let spare = (replicas / 2).saturating_sub(is_lost.into());
         let local =
             local_replicas(cx).map(|(zone, count)| (zone, (count / 2).saturating_sub(is_lost.into())));
@@ -163,8 +167,10 @@ impl StateTransfer {
 
     /// Asks all sources again, because one that was silent may answer now that it is forsaken.
     pub(crate) fn loss_accepted(&mut self) {
-        let sources = self.active.iter_mut().flat_map(|transfer| transfer.sources.values_mut());
-        sources.for_each(|cursor| cursor.silences = 0);
+        let Some(transfer) = &mut self.active else { return };
+        for cursor in transfer.sources.values_mut() {
+            cursor.silences = 0;
+        }
     }
 
     /// Another initial member knows this node by its present store.
@@ -181,14 +187,19 @@ impl StateTransfer {
     pub(crate) fn wake(&mut self, cx: &mut Ctx, peers: &mut Peers) -> bool {
         self.start_merge(cx);
         let is_due = self.deadline().is_some_and(|deadline| deadline <= cx.now);
-        let Some(transfer) = self.active.as_mut().filter(|_| is_due) else { return false };
+        if !is_due {
+            return false;
+        }
+        let Some(transfer) = &mut self.active else { return false };
         // The last source did not answer. It may be down, or not know this store yet.
         let silent = std::mem::take(&mut transfer.is_pulling).then_some(transfer.source);
         if let Some(cursor) = silent.and_then(|silent| transfer.sources.get_mut(&silent)) {
             cursor.silences += 1;
         }
         if silent.is_some() || transfer.is_bootstrap {
-            cx.peers().into_iter().for_each(|peer| send_losses(cx, peers, peer));
+            for peer in cx.peers() {
+                send_losses(cx, peers, peer);
+            }
         }
         if transfer.mode == Mode::Merge {
             self.continue_merge(cx, peers, silent);
@@ -196,12 +207,12 @@ impl StateTransfer {
             if transfer.mode == Mode::Probe {
                 return true;
             }
-            if !transfer.conclude(cx, peers, &mut self.lost) {
+            if !transfer.resolve_set_aside(cx, peers, &mut self.lost) {
                 return false;
             }
             let forsaken = cx.forsaken_for(cx.config.node);
             for (node, _) in transfer.unfinished().filter(|(node, _)| forsaken.contains(node)) {
-                if cx.is_member() && !cx.standing.is_full {
+                if cx.is_member() && !cx.standing.is_caught_up {
                     peers.forsake(cx, *node);
                 }
             }
@@ -234,16 +245,22 @@ impl StateTransfer {
     /// A received record is durable, or was refused.
     pub(crate) fn record_stored(&mut self, cx: &mut Ctx, id: u64, refused: Option<(Key, Bytes)>) {
         self.job_finished(cx, id, |transfer, cx| {
-            refused.into_iter().for_each(|(key, record)| transfer.refused(cx, key, record));
+            if let Some((key, record)) = refused {
+                transfer.refused(cx, key, record);
+            }
         });
     }
 
     /// A source's digest was compared with the durable record.
     pub(crate) fn compared(&mut self, cx: &mut Ctx, id: u64, source: NodeId, lacking: Option<Key>) {
-        self.job_finished(cx, id, |transfer, _| lacking.iter().for_each(|key| transfer.lacks(source, key)));
+        self.job_finished(cx, id, |transfer, _| {
+            if let Some(key) = &lacking {
+                transfer.lacks(source, key);
+            }
+        });
     }
 
-    /// The job may belong to an earlier transfer.
+    /// Counts a finished job of the replica, and stores a checkpoint if one is due. Ignores a job of an earlier transfer.
     fn job_finished(&mut self, cx: &mut Ctx, id: u64, note_result: impl FnOnce(&mut Transfer, &mut Ctx)) {
         let Some(transfer) = self.active.as_mut().filter(|transfer| transfer.id == id) else { return };
         note_result(transfer, cx);
@@ -265,8 +282,8 @@ impl StateTransfer {
             return false;
         }
         cx.standing = caught_up(cx);
-        cx.event(Event::Filled { epoch: cx.standing.filled });
-        cx.standing.filled == cx.view.epoch
+        cx.event(Event::Filled { epoch: cx.standing.transferred_epoch });
+        cx.standing.transferred_epoch == cx.view.epoch
     }
 }
 
@@ -282,7 +299,10 @@ fn local_replicas(cx: &Ctx) -> Option<(Zone, usize)> {
 
 /// Tells a peer of the accepted losses, if there are any.
 pub(crate) fn send_losses(cx: &mut Ctx, peers: &Peers, to: NodeId) {
-    if let Some(losses) = cx.current_losses().filter(|_| !peers.is_older(to)) {
+    if peers.is_older(to) {
+        return;
+    }
+    if let Some(losses) = cx.current_losses() {
         cx.send_control(to, Control::Losses(losses));
     }
 }
@@ -296,10 +316,16 @@ fn register(cx: &mut Ctx) {
 
 /// The node's standing after a finished transfer.
 fn caught_up(cx: &Ctx) -> Standing {
-    let is_full = cx.standing.is_full || cx.is_member();
+    let is_caught_up = cx.standing.is_caught_up || cx.is_member();
     // A bootstrap pulls nothing, so a restored member still lacks the keys that a joint view moves to it.
-    let lacks_next = cx.standing.is_founding && cx.is_member() && cx.view.next.is_some() && cx.view.epoch > 1;
-    Standing { is_full, is_founding: false, filled: cx.view.epoch - u64::from(lacks_next), ..cx.standing }
+    let lacks_next =
+        cx.standing.is_bootstrapping && cx.is_member() && cx.view.next.is_some() && cx.view.epoch > 1;
+    Standing {
+        is_caught_up,
+        is_bootstrapping: false,
+        transferred_epoch: cx.view.epoch - u64::from(lacks_next),
+        ..cx.standing
+    }
 }
 
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);

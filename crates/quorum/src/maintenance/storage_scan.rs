@@ -82,7 +82,7 @@ impl Maintenance {
         }
     }
 
-    /// `age` is how long a tombstone is known to have existed.
+    /// Passes a record's change to each index. `age` is how long a tombstone is known to have existed.
     fn index(&mut self, cx: &Ctx, key: &Key, before: Traits, after: Traits, age: Duration) {
         self.anti_entropy.changed(cx, key, before.version, after.version);
         if before.waste.is_some() || after.waste.is_some() {
@@ -95,9 +95,11 @@ impl Maintenance {
         }
     }
 
+    /// Indexes a record that the scan has read.
     fn found(&mut self, cx: &mut Ctx, key: &Key, bytes: &Bytes) {
-        let Some(record) = Record::decode(bytes).ok().filter(|_| !cx.is_void(bytes)) else {
-            return self.repair.report(cx, key);
+        let record = match Record::decode(bytes) {
+            Ok(record) if !cx.is_void(bytes) => record,
+            _ => return self.repair.report(cx, key),
         };
         let traits = Traits::of(Some(&record), Some(bytes));
         let times = cx.seconds().zip(traits.tombstone.filter(|deleted| *deleted > 0));
@@ -171,6 +173,7 @@ impl StorageScan {
         Step::Continue
     }
 
+    /// Indexes the records of a page, and deletes its leftovers or hands them over.
     pub(crate) fn scanned(
         &mut self,
         cx: &mut Ctx,
@@ -179,7 +182,8 @@ impl StorageScan {
         page: Scanned,
     ) -> Step {
         let Some(from) = self.from.take() else { return Step::Continue };
-        (self.reading, cx.pages) = (None, cx.pages + 1);
+        self.reading = None;
+        cx.pages += 1;
         let mut touched = std::mem::take(&mut self.touched);
         let erases_replica = cx.standing.leftovers == Leftovers::Everything && cx.is_member();
         if erases_replica && !page.records.is_empty() && self.erasure != Erasure::Allowed {
@@ -232,18 +236,22 @@ impl StorageScan {
         cx: &mut Ctx,
         replica: &mut Replica,
         maintenance: &mut Maintenance,
-        (from, number): (NodeId, u64),
+        from: NodeId,
+        number: u64,
         lacking: Vec<Key>,
     ) -> Step {
         let confirmed = self.handover.offer_answered(cx, from, number, lacking);
         if confirmed.is_empty() {
             return Step::Continue;
         }
-        confirmed.into_iter().for_each(|key| self.erase(cx, replica, maintenance, key));
+        for key in confirmed {
+            self.erase(cx, replica, maintenance, key);
+        }
         self.finish_page(cx, maintenance)
     }
 
     fn erase(&mut self, cx: &mut Ctx, replica: &mut Replica, maintenance: &mut Maintenance, key: Key) {
+        // The record's dots live on elsewhere. If the key returns, this node must not assign them again.
         if cx.manner_of(key.keyspace) == Some(Manner::Causal) && !self.has_erased_dots {
             self.has_erased_dots = true;
             replica.change_actor(cx);
@@ -282,10 +290,11 @@ pub(crate) fn next_page(cx: &Ctx, keyspace: KeyspaceId, page: &Scanned) -> (Opti
     (next, cx.throttle(page.records.iter().map(|(key, record)| key.len() + record.len()).sum()))
 }
 
+/// Whether the scan must delete a record.
 fn is_leftover(cx: &Ctx, key: &Key, stored: &Stored) -> bool {
     match cx.standing.leftovers {
         Leftovers::Nothing => false,
-        Leftovers::Unowned => !cx.owns(key).1,
-        Leftovers::Everything => !cx.owns(key).1 || !is_recent(cx, key, stored),
+        Leftovers::Unowned => !cx.is_current_replica(key),
+        Leftovers::Everything => !cx.is_current_replica(key) || !is_recent(cx, key, stored),
     }
 }

@@ -64,13 +64,13 @@ impl Sweep {
         let Maintenance { tombstones, repair, cleanup, .. } = maintenance;
         let Some(from) = self.from.take() else { return };
         (self.from, self.resume_at) = next_page(cx, from.keyspace, &page);
-        (self.reading, self.pages) = (None, self.pages + 1);
+        self.reading = None;
+        self.pages += 1;
         for (key, bytes) in page.records {
             let key = Key::new(from.keyspace, key);
             let Stored { record: bytes, written } = Stored::decode((&key).into(), bytes);
-            match Record::decode(&bytes).ok().filter(|_| !cx.is_void(&bytes)) {
-                None => repair.swept(cx, &key),
-                Some(record) => {
+            match Record::decode(&bytes) {
+                Ok(record) if !cx.is_void(&bytes) => {
                     if let Some(waste) = record.waste() {
                         cleanup.swept(cx, &key, waste);
                     }
@@ -78,6 +78,7 @@ impl Sweep {
                         tombstones.swept(cx, &key, deleted, written);
                     }
                 }
+                _ => repair.swept(cx, &key),
             }
         }
     }

@@ -58,7 +58,7 @@ impl TombstonePurge {
     pub(crate) fn wake(&mut self, cx: &mut Ctx, coordinator: &mut Coordinator) {
         while let Some((time, key)) = self.schedule.next(cx.now) {
             // During a membership change, some replicas are still catching up.
-            let may_purge = cx.view.next.is_none() && cx.standing.is_full;
+            let may_purge = cx.view.next.is_none() && cx.standing.is_caught_up;
             if may_purge && !coordinator.run_background(cx, key.clone(), Background::Purge) {
                 return self.schedule.pause(cx.now);
             }

@@ -16,6 +16,7 @@ impl Node {
         self.handoff.set_queued(queued);
     }
 
+    /// Stops waiting for a member, because the operator accepts the loss of its data.
     pub(super) fn forsake(&mut self, node: NodeId) {
         #[cfg(feature = "procedures")]
         self.procedures.forsake(node);
@@ -28,7 +29,9 @@ impl Node {
             return self.forsaken_early.push(node);
         }
         self.cx.accept_loss(node);
-        self.cx.peers().into_iter().for_each(|peer| send_losses(&mut self.cx, &self.peers, peer));
+        for peer in self.cx.peers() {
+            send_losses(&mut self.cx, &self.peers, peer);
+        }
         self.loss_accepted();
     }
 
@@ -49,7 +52,7 @@ impl Node {
             Control::Seek(address) => {
                 peers.addresses.learn(cx, from, &address);
                 // A restored cluster also waits for its members, but an empty one must not pass for complete there.
-                let is_forming = cx.standing.is_founding
+                let is_forming = cx.standing.is_bootstrapping
                     && peers.origin == Default::default()
                     && cx.layout.used().is_empty();
                 let found = Control::Found(cx.planned_view(), peers.addresses.of_view(cx), is_forming);
@@ -80,6 +83,7 @@ impl Node {
         }
     }
 
+    /// Answers a procedure's poll. With `repairs`, the first poll of a token also starts a repair.
     fn report(&mut self, to: NodeId, token: u64, repairs: bool) {
         #[cfg(feature = "procedures")]
         {
@@ -97,10 +101,13 @@ impl Node {
             repair.verify(cx);
         }
         let skipped = self.transfer.repaired(token);
-        let is_mended = repair.is_clean() && !self.sweep.is_active();
+        let is_intact = repair.is_clean() && !self.sweep.is_active();
         let failed = repair.unrepairable();
-        let unrepairable =
-            skipped.filter(|_| is_mended || !failed.is_empty()).map(|skipped| [skipped, &failed].concat());
+        // `None` while the repair is still running.
+        let unrepairable = match skipped {
+            Some(skipped) if is_intact || !failed.is_empty() => Some([skipped, &failed].concat()),
+            _ => None,
+        };
         let is_listed = cx.view.member(cx.config.node).is_some();
         let report = Report {
             token,
@@ -109,7 +116,7 @@ impl Node {
             is_repaired: unrepairable.as_ref().is_some_and(Vec::is_empty),
             work: cx.pages
                 + if repairs { self.sweep.pages } else { 0 }
-                + hints.filter(|_| !is_listed).unwrap_or(0) as u64,
+                + if is_listed { 0 } else { hints.unwrap_or(0) as u64 },
             transferred: cx.counts.transferred,
             lacks,
             lost: self.transfer.lost.recent(cx),

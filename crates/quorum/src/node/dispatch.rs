@@ -64,7 +64,9 @@ impl Node {
     }
 
     pub(super) fn submit_transferred(&mut self) {
-        self.transfer.take_jobs().into_iter().for_each(|(key, job)| self.submit(key, job));
+        for (key, job) in self.transfer.take_jobs() {
+            self.submit(key, job);
+        }
     }
 
     /// Routes the coordinator's effects and releases the queued messages.
@@ -97,6 +99,7 @@ impl Node {
         }
     }
 
+    /// Runs an action whose write has become durable.
     fn run_deferred(&mut self, action: Deferred) {
         let cx = &mut self.cx;
         match action {
@@ -201,7 +204,9 @@ impl Node {
             self.replica.change_actor(&mut self.cx);
         }
         if !self.peers.is_starting() {
-            std::mem::take(&mut self.forsaken_early).into_iter().for_each(|node| self.forsake(node));
+            for node in std::mem::take(&mut self.forsaken_early) {
+                self.forsake(node);
+            }
         }
         for _ in 0..self.peers.releasable() {
             if let Some((from, message)) = self.peers.next_held(&self.cx) {
@@ -211,6 +216,7 @@ impl Node {
         }
     }
 
+    /// Routes a message of the kinds that all releases have.
     fn dispatch(&mut self, from: NodeId, message: Message) {
         let cx = &mut self.cx;
         let store = message.store;
@@ -247,6 +253,7 @@ impl Node {
         }
     }
 
+    /// Routes a message of state transfer, or of the handover of moved keys.
     fn exchange(&mut self, from: NodeId, epoch: Epoch, exchange: Exchange) {
         let Self { cx, replica, maintenance, .. } = self;
         match exchange {
@@ -262,17 +269,20 @@ impl Node {
             }
             Exchange::Offer { .. } if !cx.accepts_epoch(from, epoch) => {}
             Exchange::Offer { number, digests } => {
-                let jobs = self.offers.received(cx, from, number, digests);
-                jobs.into_iter().for_each(|(key, job)| self.submit(key, job));
+                for (key, job) in self.offers.received(cx, from, number, digests) {
+                    self.submit(key, job);
+                }
             }
             Exchange::Lacks { number, keys } => {
-                let step = self.storage_scan.offer_answered(cx, replica, maintenance, (from, number), keys);
+                let step = self.storage_scan.offer_answered(cx, replica, maintenance, from, number, keys);
                 self.after_scan(step);
             }
         }
     }
 
+    /// Routes a replica's reply to the component that has sent the request.
     fn answered(&mut self, reply: Reply, answer: Answer) {
+        // Request numbers start again in each process incarnation.
         if reply.call.boot != self.cx.boot {
             return;
         }

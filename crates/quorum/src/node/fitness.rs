@@ -15,6 +15,11 @@ pub(crate) const JOINING: &str = "the node is not a member yet; adding it needs 
 pub(crate) const CLOCK_AHEAD: &str = "the node's clock is ahead of most other members' clocks by more than `Config::drift_max`, \
                                       so they reject its last-writer-wins writes; synchronize the clocks";
 
+const BOOTSTRAPPING: &str =
+    "the node is bootstrapping its cluster, and waits for the other initial members; start them";
+const CATCHING_UP: &str =
+    "the node is waiting for state transfer; if its cluster is new, bootstrap it with a seed";
+
 impl Node {
     /// Why the node should get no requests, if there is a reason.
     pub(crate) fn unfit(&self) -> Option<&'static str> {
@@ -25,8 +30,8 @@ impl Node {
             Some(CLAIMED)
         } else if !peers.is_empty() && peers.iter().all(|peer| self.peers.rejected(*peer).is_some()) {
             Some(REJECTED)
-        } else if !self.cx.standing.is_full {
-            Some("the node is waiting for state transfer, or for its cluster to be bootstrapped")
+        } else if !self.cx.standing.is_caught_up {
+            Some(if self.cx.standing.is_bootstrapping { BOOTSTRAPPING } else { CATCHING_UP })
         } else if self.peers.is_starting() {
             Some("the node is waiting for its peers' handshakes")
         } else {
@@ -39,8 +44,10 @@ impl Node {
         if let Some(joining) = &self.procedures.joining {
             return if joining.is_refused { JOIN_REFUSED } else { JOINING };
         }
-        if self.peers.is_starting() || self.cx.standing.leftovers != Leftovers::Nothing {
-            "the node is not a member; it is meeting its peers, or handing over its records"
+        if self.cx.standing.leftovers != Leftovers::Nothing {
+            "the node is not a member, and is handing over its records"
+        } else if self.peers.is_starting() {
+            "the node is not a member, and is waiting for its peers' handshakes"
         } else {
             NOT_MEMBER
         }

@@ -40,11 +40,12 @@ impl Node {
             return;
         }
         let was_away = is_dropped && was_transferring && was_silent(cx, self.procedures.polled);
-        if let Some(member) = self.procedures.seeded.filter(|_| was_away) {
-            self.procedures.joining = Some(Joining::new(cx, member));
-        } else {
-            self.is_joining = false;
-            cx.outbox.write_state(STATE_JOINING, &[0]);
+        match self.procedures.seeded {
+            Some(member) if was_away => self.procedures.joining = Some(Joining::new(cx, member)),
+            _ => {
+                self.is_joining = false;
+                cx.outbox.write_state(STATE_JOINING, &[0]);
+            }
         }
     }
 

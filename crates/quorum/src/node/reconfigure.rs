@@ -49,15 +49,18 @@ impl Node {
     pub(super) fn complete_views(&mut self) {
         while let Some((value, notify)) = self.membership.next_view(&mut self.cx, &self.peers) {
             self.adopt(value, Origin::New);
-            notify.into_iter().for_each(|node| self.cx.send_view(node));
+            for node in notify {
+                self.cx.send_view(node);
+            }
         }
         self.flush();
     }
 
+    /// Makes a view current, and restarts the work that depends on the placement of keys.
     pub(super) fn adopt(&mut self, value: PlannedView, origin: Origin) {
         self.flush();
         let epoch = self.cx.epoch;
-        let was_serving = self.cx.standing.is_full || self.cx.view.epoch == 0;
+        let was_serving = self.cx.standing.is_caught_up || self.cx.view.epoch == 0;
         #[cfg(feature = "procedures")]
         let was_listed = self.cx.view.member(self.cx.config.node).is_some();
         let Some(keys_moved) = self.membership.install(&mut self.cx, value) else { return };
@@ -68,17 +71,17 @@ impl Node {
         #[cfg(feature = "procedures")]
         {
             self.procedures.view_changed(&self.cx);
-            self.follow_join(was_listed, self.cx.standing.filled < epoch.view);
+            self.follow_join(was_listed, self.cx.standing.transferred_epoch < epoch.view);
         }
         let cx = &mut self.cx;
         if origin == Origin::New {
             cx.write_standing();
-            cx.outbox.fence = cx.write_view();
+            cx.outbox.epoch_batch = cx.write_view();
             cx.event(Event::View { epoch: cx.view.epoch });
             self.peers.forget_forsaken(cx, |cx, node| !cx.view.is_member(node));
             self.peers.greet_all(cx);
         }
-        if cx.is_member() && !cx.standing.is_full && was_serving {
+        if cx.is_member() && !cx.standing.is_caught_up && was_serving {
             cx.event(Event::Filling { epoch: cx.view.epoch });
         }
         self.restart_transfer();
@@ -93,6 +96,7 @@ impl Node {
         }
     }
 
+    /// Handles a peer's registration of its store. A new store starts a new epoch, in which the old one's answers do not count.
     pub(super) fn registered(&mut self, from: NodeId, epoch: Epoch, generation: u32, store: StoreId) {
         if !roster::check_registration(&mut self.cx, from, epoch, generation) {
             return;
@@ -108,6 +112,7 @@ impl Node {
         send_losses(&mut self.cx, &self.peers, from);
     }
 
+    /// Merges a peer's roster, which may confirm this node's bootstrap or show that its store was replaced.
     pub(super) fn roster_received(&mut self, from: NodeId, theirs: &Roster) {
         if !roster::check(&mut self.cx, from, theirs) {
             return;
@@ -152,8 +157,9 @@ impl Node {
             self.rejoin(generation);
         }
         // New storage learns this from the roster, which also lists the cluster's stores.
-        if let Some(registered) = hello.registered.filter(|_| self.cx.has_cluster()) {
-            self.rejoin_if_replaced(from, registered);
+        match hello.registered {
+            Some(registered) if self.cx.has_cluster() => self.rejoin_if_replaced(from, registered),
+            _ => {}
         }
         if hello.has_forsaken {
             self.keep_records();
@@ -188,7 +194,9 @@ impl Node {
         self.restart_scan();
         self.restart_transfer();
         // Peers can report one loss in several steps.
-        forsaken.into_iter().for_each(|node| self.forsake(node));
+        for node in forsaken {
+            self.forsake(node);
+        }
     }
 
     /// Keeps the records of outdated storage, because no replica is known to hold anything newer.

@@ -1,8 +1,7 @@
 //! Starts a node from its stored metadata entries.
 //!
 //! In format 2, all entries have the storage trailer, and those in [`OPTIONAL`] may be missing. Each start rewrites the
-//! others in one batch, which also migrates format 1. Format 1 has no trailers
-//! and no marks entry.
+//! others in one batch, which also migrates format 1. Format 1 has no trailers and no marks entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +24,7 @@ use crate::replication::context::metadata::{Leftovers, Standing, Views};
 use crate::replication::context::{Ctx, Outbox};
 use crate::replication::membership::Membership;
 use crate::replication::peers::{Marks, Peers, origin};
-use crate::replication::replica::{Counters, Replica};
+use crate::replication::replica::{Counters, DotsEntry, Replica};
 use crate::types::config::{Config, Start};
 use crate::types::envelope::addresses::Addresses;
 use crate::types::envelope::control::Votes;
@@ -56,6 +55,7 @@ impl Node {
         now: Time,
     ) -> Result<Self, ConfigError> {
         config.validate().map_err(Broken::logged)?;
+        // If the storage was restored from a backup, this is the store that was backed up.
         let source = restored::source(&recovered.states).map_err(|_| ConfigError {
             field: "recovered",
             reason: "a restore did not finish; restore the backup again into empty storage",
@@ -66,7 +66,8 @@ impl Node {
         })?;
         states.check(&config, source.unwrap_or(recovered.store))?;
         // A backup of a node that had not caught up bootstraps nothing.
-        let is_incomplete = source.is_some() && !states.standing.is_some_and(|standing| standing.is_full);
+        let is_incomplete =
+            source.is_some() && !states.standing.is_some_and(|standing| standing.is_caught_up);
         let start = if is_incomplete { Start::Join } else { config.start };
         if source.is_some() {
             states.restore(config.start, restored::Rename::of(&recovered.states));
@@ -74,9 +75,9 @@ impl Node {
         let has_run_before = states.standing.is_some();
         let store = recovered.store;
         let standing = states.standing.unwrap_or(Standing {
-            is_full: false,
-            is_founding: start == Start::Found,
-            filled: 0,
+            is_caught_up: false,
+            is_bootstrapping: start == Start::Found,
+            transferred_epoch: 0,
             generation: u32::from(start == Start::Join),
             leftovers: if source.is_some() { Leftovers::Unowned } else { Leftovers::Nothing },
         });
@@ -122,16 +123,20 @@ impl Node {
             let plan = states.plan.filter(|(epoch, _)| *epoch == stored.current.epoch).map(|(_, plan)| plan);
             node.adopt(PlannedView { view: stored.current, plan }, Origin::Stored);
             node.cx.layout.check(&stored.layout)?;
-            stored.pending.into_iter().chain([first]).for_each(|view| node.submit_view(view));
+            if let Some(pending) = stored.pending {
+                node.submit_view(pending);
+            }
+            node.submit_view(first);
         } else {
             node.adopt(first.into(), Origin::New);
         }
         node.write_metadata(states.ordinals, states.clock);
         if source.is_some() {
             node.cx.outbox.write(restored::handled());
-            [STATE_LOSSES, STATE_ADDRESSES]
-                .into_iter()
-                .for_each(|name| _ = node.cx.outbox.write_state(name, &[0; 4]));
+            for name in [STATE_LOSSES, STATE_ADDRESSES] {
+                // An empty list.
+                node.cx.outbox.write_state(name, &[0; 4]);
+            }
             node.peers.origin.write(&mut node.cx);
             if has_run_before || (is_incomplete && node.peers.origin != Default::default()) {
                 node.rejoin(0);
@@ -213,14 +218,18 @@ impl States {
         self.marks = None;
         self.checkpoint = None;
         // A restored cluster may be on other machines, and must not contact the original.
-        (self.losses, self.addresses) = Default::default();
+        self.losses = Losses::default();
+        self.addresses = Addresses::default();
         if let Some((roster, rename)) = self.roster.as_mut().zip(rename) {
-            roster.stores.values_mut().for_each(|(_, store)| *store = rename.store(*store));
+            for (_, store) in roster.stores.values_mut() {
+                *store = rename.store(*store);
+            }
         }
         if start == Start::Found {
             // The backups seed a new cluster. A node that had neither caught up nor met a peer is of no cluster.
-            let was_full = self.standing.take().is_some_and(|standing| standing.is_full);
-            if let Some(roster) = self.roster.take().filter(|roster| was_full || roster.stores.len() > 1) {
+            let was_caught_up = self.standing.take().is_some_and(|standing| standing.is_caught_up);
+            if let Some(roster) = self.roster.take().filter(|roster| was_caught_up || roster.stores.len() > 1)
+            {
                 self.origin = origin::Origin::of(&roster);
             }
         }
@@ -234,7 +243,7 @@ impl States {
                 roster.stores.values().any(|known| known.1 == store) && !roster.has(config.node, store)
             }
             // In format 1, a node that never had a peer has stored no roster.
-            (None, Some(view), Some(standing)) => standing.is_full && !view.is_member(config.node),
+            (None, Some(view), Some(standing)) => standing.is_caught_up && !view.is_member(config.node),
             _ => false,
         };
         if is_foreign {
@@ -267,7 +276,11 @@ impl States {
         let entries = Entries::new(recovered);
         let number = |name| entries.read(name, Reader::u64).map(Option::unwrap_or_default);
         let dots = |reader: &mut Reader| {
-            Ok((reader.u32()?, reader.u64()?, if entries.is_format_2 { reader.u64()? } else { 0 }))
+            Ok(DotsEntry {
+                incarnation: reader.u32()?,
+                purged_dots: reader.u64()?,
+                batches: if entries.is_format_2 { reader.u64()? } else { 0 },
+            })
         };
         Ok(Self {
             standing: entries.read(STATE_STANDING, Standing::decode)?,
@@ -334,7 +347,7 @@ pub(crate) fn stored_view(recovered: &Recovered) -> Option<View> {
 #[cfg(feature = "backup")]
 pub(crate) fn is_caught_up(recovered: &Recovered) -> bool {
     let standing = Entries::new(recovered).read(STATE_STANDING, Standing::decode);
-    matches!(standing, Ok(Some(Standing { is_full: true, .. })))
+    matches!(standing, Ok(Some(Standing { is_caught_up: true, .. })))
 }
 
 const OPTIONAL: [StateName; 9] = [

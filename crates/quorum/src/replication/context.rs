@@ -33,23 +33,31 @@ use crate::types::view::{Owners, Plan, PlannedView, View, Zone};
 #[derive(Clone, Debug)]
 pub(crate) struct Ctx {
     pub(crate) config: Config,
+    /// Identifies this process incarnation.
     pub(crate) boot: BootId,
+    /// Identifies this node's stored data.
     pub(crate) store: StoreId,
     /// The ID under which the replica assigns dots.
     pub(crate) actor: StoreId,
     pub(crate) now: Time,
     pub(crate) rng: Rng,
+    /// Issues the timestamps of last-writer-wins values.
     pub(crate) clock: StampClock,
+    /// Issues register tags and Paxos ballots.
     pub(crate) ordinals: Ordinals,
     pub(crate) view: View,
+    /// The plan of the membership change in progress, if a procedure has begun it.
     pub(crate) plan: Option<Plan>,
     /// A submitted view that waits for its members to catch up or to agree. It is stored with the current one.
     pub(crate) pending_view: Option<View>,
     pub(crate) layout: Layout,
+    /// Each node's store ID and generation.
     pub(crate) roster: Roster,
+    /// The versions of the view and the roster. A quorum is counted within one epoch.
     pub(crate) epoch: Epoch,
     pub(crate) standing: Standing,
     pub(crate) losses: Losses,
+    /// The nodes that the failure detector suspects.
     pub(crate) suspected: BTreeSet<NodeId>,
     /// For each node of the view that has sent nothing since it was asked something, when it was first asked.
     pub(crate) unanswered: BTreeMap<NodeId, Time>,
@@ -65,7 +73,19 @@ pub(crate) struct Ctx {
     pub(crate) cap_max: usize,
 }
 
+/// What a node is to a key.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Role {
+    /// One of the key's replicas.
+    Current,
+    /// A replica once the membership change in progress is complete.
+    Joining,
+    /// No replica.
+    Outsider,
+}
+
 impl Ctx {
+    /// An internal limit: the usual one, unless a simulation has lowered it.
     pub(crate) fn cap(&self, usual: usize) -> usize {
         usual.min(self.cap_max)
     }
@@ -79,6 +99,7 @@ impl Ctx {
         self.view.member(self.config.node).map_or(Zone::default(), |member| member.zone)
     }
 
+    /// The other current and joining members.
     pub(crate) fn peers(&self) -> Vec<NodeId> {
         self.view.nodes().into_iter().filter(|node| *node != self.config.node).collect()
     }
@@ -93,7 +114,7 @@ impl Ctx {
 
     /// Whether the roster identifies the storage's cluster.
     pub(crate) fn has_cluster(&self) -> bool {
-        self.standing.filled > 0 || self.standing.leftovers == Leftovers::Everything
+        self.standing.transferred_epoch > 0 || self.standing.leftovers == Leftovers::Everything
     }
 
     pub(crate) fn planned_view(&self) -> PlannedView {
@@ -110,18 +131,29 @@ impl Ctx {
         View { replicas: self.next_replicas(), ..self.view.complete() }
     }
 
+    /// The key's replicas, in order of preference.
     pub(crate) fn owners(&self, key: &Key) -> Owners {
         self.view.owners(&*self.config.strategy, key, self.next_replicas())
     }
 
-    /// Whether this node is a current or joining replica of the key, and whether it is a current one.
-    pub(crate) fn owns(&self, key: &Key) -> (bool, bool) {
+    /// What this node is to a key.
+    pub(crate) fn role(&self, key: &Key) -> Role {
         if self.view.next.is_none() && self.view.members.len() <= usize::from(self.view.replicas) {
-            let is_member = self.is_member();
-            return (is_member, is_member);
+            // Each member holds all keys, so the placement need not be computed.
+            return if self.is_member() { Role::Current } else { Role::Outsider };
         }
         let owners = self.owners(key);
-        (owners.has(self.config.node), owners.has_current(self.config.node))
+        if owners.has_current(self.config.node) {
+            Role::Current
+        } else if owners.has(self.config.node) {
+            Role::Joining
+        } else {
+            Role::Outsider
+        }
+    }
+
+    pub(crate) fn is_current_replica(&self, key: &Key) -> bool {
+        self.role(key) == Role::Current
     }
 
     pub(crate) fn manner_of(&self, keyspace: KeyspaceId) -> Option<Manner> {
@@ -152,6 +184,7 @@ impl Ctx {
         self.call(number, 0)
     }
 
+    /// Queues a message. One to this node itself is handled in the same turn, without being encoded.
     pub(crate) fn send(&mut self, to: NodeId, payload: impl Into<Payload>, urgency: Urgency) {
         let envelope = Envelope { store: self.store, epoch: self.epoch, payload: payload.into() };
         if to == self.config.node {
@@ -186,7 +219,7 @@ impl Ctx {
 
     /// Sends on the bulk lane once batch `sequence` and the epoch are durable, unless the epoch changes first.
     pub(crate) fn send_when_durable(&mut self, sequence: u64, to: NodeId, payload: impl Into<Payload>) {
-        let sequence = sequence.max(self.outbox.fence);
+        let sequence = sequence.max(self.outbox.epoch_batch);
         let payload = payload.into();
         if self.outbox.is_durable(sequence) {
             self.send(to, payload, Urgency::Bulk);
@@ -209,10 +242,10 @@ impl Ctx {
 
     /// Sends the roster once it is durable, because an initial member that finds itself in it relies on that.
     pub(crate) fn send_roster(&mut self, to: NodeId) {
-        if self.outbox.is_durable(self.outbox.fence) {
+        if self.outbox.is_durable(self.outbox.epoch_batch) {
             self.send(to, Body::Roster(self.roster.clone()), Urgency::Normal);
         } else {
-            self.outbox.defer(self.outbox.fence, Deferred::Roster(to));
+            self.outbox.defer(self.outbox.epoch_batch, Deferred::Roster(to));
         }
     }
 

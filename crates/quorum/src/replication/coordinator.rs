@@ -1,27 +1,44 @@
-//! The coordinator, which takes each operation through its phases.
+//! The coordinator: takes a client's operation to the key's replicas, and replies once enough of them have answered.
 //!
-//! A phase is one round of requests to replicas, whose replies a [`Tally`] counts. This module handles sending,
-//! retransmission, hedging and deadlines. The phases are in [`read`], [`mod@write`] and [`consensus`].
+//! An operation is a [`Pending`], which passes through [phases](Phase). Most phases are one [`round`] of requests, whose
+//! replies a [`Tally`] counts against the consistency level. This file has what all rounds share: sending, retransmission,
+//! hedging and deadlines. [`start`] validates an operation and chooses its first phase.
+//!
+//! | Operation | Phases | Module |
+//! |---|---|---|
+//! | read | `Read`, then `Repair` if it waits for stale replicas | [`read`], [`read_repair`] |
+//! | last-writer-wins write | `Write` | [`mod@write`], [`overtaken`] |
+//! | causal write | `Mint`, `Write` | [`causal`] |
+//! | either write with a sloppy quorum | the same, with fallback nodes | [`sloppy`] |
+//! | register write | `Tag`, `Write` | [`register`] |
+//! | update of a set, map or counter | `Tag`, `Mint`, `Write` | [`update`] |
+//! | compare-and-set | `Prepare`, `Accept` | [`consensus`] |
+//!
+//! A function that takes a `Box<Pending>` owns the operation. It must end by passing the operation on, by putting it back to wait
+//! ([`Coordinator::put`]) or by finishing it ([`Coordinator::finish`]).
 
 mod background;
+mod causal;
 #[cfg_attr(not(feature = "consensus"), path = "coordinator/no_consensus.rs")]
 mod consensus;
 mod hedging;
+mod late_acks;
 mod overtaken;
 mod pending;
 mod percentile;
 #[cfg(feature = "consensus")]
 mod promises;
 mod read;
-mod repair;
+mod read_repair;
+mod register;
 mod round;
 mod shrink;
-mod spread;
+mod sloppy;
 mod start;
 mod update;
 mod write;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
@@ -33,12 +50,12 @@ use quorate_storage::internal::keys::NumberMap;
 pub(crate) use self::background::Background;
 use self::consensus::Proposers;
 use self::hedging::Hedging;
+use self::late_acks::LateAcks;
 use self::pending::{Origin, Pending, Phase};
-use self::repair::Repairing;
-use self::round::{Entry, State};
+use self::read_repair::ReadRepairs;
+use self::round::{Entry, HedgeTimer, Round, State};
 pub(crate) use self::shrink::is_crowded;
-use self::spread::Spread;
-use self::write::ask_fallbacks;
+use self::sloppy::ask_fallbacks;
 use crate::replication::context::Ctx;
 use crate::replication::hinted_handoff::PartialWrite;
 use crate::types::config::AskFirst;
@@ -53,20 +70,17 @@ use crate::types::tally::Tally;
 /// The operations in flight at this node.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Coordinator {
-    /// By number. `None` while one is being worked on.
+    /// The operations by number. A slot is `None` while its operation is [taken](Self::take).
     operations: NumberMap<u64, Option<Box<Pending>>>,
     /// When each operation is due, or earlier.
     timers: BTreeSet<(Time, u64)>,
     paxos: Proposers,
     /// The number of background operations.
     background: usize,
-    /// Release 0.1.1 cannot decode a session token with an epoch.
+    /// Whether session tokens carry the view's epoch. Release 0.1.1 cannot decode such a token.
     tokens_have_epochs: bool,
-    /// Blocking read repairs, by key and digest.
-    repairing: BTreeMap<(Key, u128), Repairing>,
-    /// Keys that were recently repaired in the background, and when they may be again.
-    repairs: BTreeMap<Key, Time>,
-    spread: Spread,
+    read_repairs: ReadRepairs,
+    late_acks: LateAcks,
     hedging: Hedging,
     effects: VecDeque<Effect>,
 }
@@ -74,11 +88,11 @@ pub(crate) struct Coordinator {
 /// Work for another component, which the node routes.
 #[derive(Clone, Debug)]
 pub(crate) enum Effect {
-    /// Store hints unless the remaining replicas answer.
+    /// Hinted handoff: store hints for the replicas that still do not acknowledge this write after a delay.
     HandOff(PartialWrite),
     /// Replace this node's damaged record.
     Rebuild { key: Key, record: Option<Bytes> },
-    /// The other replicas did not provide a record for that.
+    /// The other replicas did not provide a replacement for a damaged record.
     RebuildFailed(Key),
 }
 
@@ -117,8 +131,9 @@ impl Coordinator {
         self.operations.get_mut(&number)?.take()
     }
 
+    /// Puts an operation back, to wait for a reply or for its timer.
     fn put(&mut self, mut pending: Box<Pending>) {
-        let wake = pending.wake();
+        let wake = pending.wake_at();
         // A timer that is too early is harmless: it is set again when it fires.
         if pending.timer.is_none_or(|timer| wake < timer) {
             if let Some(timer) = pending.timer.replace(wake) {
@@ -129,6 +144,7 @@ impl Coordinator {
         self.operations.insert(pending.number, Some(pending));
     }
 
+    /// Forgets an operation that was taken out.
     fn remove(&mut self, pending: &Pending) {
         self.operations.remove(&pending.number);
         if let Some(timer) = pending.timer {
@@ -136,12 +152,13 @@ impl Coordinator {
         }
     }
 
-    /// Starts a round. The replicas are asked in this order, and `first` says how many at once.
+    /// Starts a round of requests. The replicas are asked in the order of `asks`, and `first` says how many at once.
     fn begin(&mut self, cx: &mut Ctx, pending: &mut Pending, asks: Vec<Entry>, first: First) {
         // A register is written back to a quorum, also by a background read of all replicas.
         let is_write_back =
             pending.manner == Manner::Register && matches!(pending.phase, Phase::Repair { .. });
         let level = if is_write_back { Level::QUORUM } else { pending.level };
+        // Replies carry the attempt and the epoch, so a late reply to an earlier round cannot count in this one.
         pending.attempt += 1;
         pending.epoch = cx.epoch;
         let earlier = std::mem::take(&mut pending.round.tally);
@@ -149,7 +166,7 @@ impl Coordinator {
             Tally::new(&pending.owners, level, cx.zone(), cx.epoch, pending.attempt)
                 .sized_for(&cx.view, cx.next_replicas())
         });
-        let mut round = round::Round::new(tally, asks);
+        let mut round = Round::new(tally, asks);
         round.resend_at = cx.now + round.resend_delay(cx.config.resend_after);
         let count = match first {
             First::Everyone => usize::MAX,
@@ -157,8 +174,8 @@ impl Coordinator {
             First::Enough => round.enough(|node| cx.is_suspected(node)),
         };
         if let (AskFirst::Enough { hedge }, First::Enough) = (cx.config.ask, first) {
-            let pause = self.hedging.pause(cx.now, hedge);
-            round.hedge = Some((cx.now + pause, hedge, pause));
+            let delay = self.hedging.delay(cx.now, hedge);
+            round.hedge = Some(HedgeTimer { at: cx.now + delay, policy: hedge, delay });
         }
         pending.round = round;
         for at in 0..pending.round.entries.len().min(count) {
@@ -166,27 +183,32 @@ impl Coordinator {
         }
     }
 
-    /// Handles a replica's reply. Returns it if no operation waits for it.
+    /// Handles a replica's reply. Returns the answer if no operation waits for it, so that the node can offer it to other components.
     pub(crate) fn answered(&mut self, cx: &mut Ctx, reply: Reply, answer: Answer) -> Option<Answer> {
         if let Some(pending) = self.take(reply.call.operation) {
             self.round_answered(cx, pending, reply, answer);
             return None;
         }
-        // A finished write is not repeated with a later timestamp.
+        // The operation has finished, so its write is not repeated with a later timestamp. The replica needs no hint either,
+        // because it holds a newer value.
         let answer = if let Answer::Later { .. } = answer { Answer::Done } else { answer };
         if answer == Answer::Done {
             self.accepted_late(reply);
         }
-        self.spread.answered(reply, &answer);
+        self.late_acks.answered(reply, &answer);
         Some(answer)
     }
 
+    /// Checks that a reply belongs to the current round, and passes it to the operation's phase.
     fn round_answered(&mut self, cx: &mut Ctx, mut pending: Box<Pending>, reply: Reply, answer: Answer) {
-        let asked = pending.round.entries.iter().position(|entry| entry.node == reply.from);
-        let Some(at) = asked.filter(|_| reply.call.attempt == pending.attempt) else {
+        if reply.call.attempt != pending.attempt {
+            return self.put(pending);
+        }
+        let Some(at) = pending.round.entries.iter().position(|entry| entry.node == reply.from) else {
             return self.put(pending);
         };
-        // An acceptor that has lost its record since may have been rebuilt without this round.
+        // Record repair assumes that no Paxos round outlives its deadline. After that, an acceptor that has lost its record may
+        // have been rebuilt without its promise in this round.
         if pending.manner == Manner::Consensus && cx.now > pending.deadline {
             return self.give_up(cx, pending);
         }
@@ -198,7 +220,8 @@ impl Coordinator {
             }
             _ => {}
         }
-        // A dot from any epoch is used, so that no second one is assigned.
+        // Quorums of different epochs need not intersect, so a reply counts only in the round's epoch. A dot is the exception:
+        // asking again would give the write a second one.
         let is_mint = matches!(pending.phase, Phase::Mint);
         if reply.epoch != pending.epoch && !is_mint {
             return self.put(pending);
@@ -219,7 +242,7 @@ impl Coordinator {
         match &pending.phase {
             Phase::Read { .. } => self.on_read(cx, pending, reply, answer),
             Phase::Tag => self.on_tag(cx, pending, reply, answer),
-            Phase::Mint => self.on_mint(cx, pending, reply, answer),
+            Phase::Mint => self.on_dot_assigned(cx, pending, reply, answer),
             Phase::Write { .. } | Phase::Repair { .. } => self.on_write(cx, pending, reply, answer),
             Phase::Prepare { .. } => self.on_prepare(cx, pending, reply, answer),
             Phase::Accept { .. } => self.on_accept(cx, pending, reply, answer),
@@ -233,6 +256,7 @@ impl Coordinator {
         self.put(pending);
     }
 
+    /// Notes a replica's refusal. The next resend asks the replica again, unless the operation can no longer succeed.
     fn refused(&mut self, cx: &mut Ctx, mut pending: Box<Pending>, at: usize, refusal: Refusal) {
         if pending.round.entries[at].state != State::Sent {
             // A duplicate refusal.
@@ -241,10 +265,10 @@ impl Coordinator {
         cx.update_replica(pending.round.entries[at].node, refusal);
         pending.round.entries[at].state = State::Refused(refusal);
         if let Phase::Mint = pending.phase {
-            return self.mint_elsewhere(cx, pending, refusal);
+            return self.dot_refused(cx, pending, refusal);
         }
         let usable = |node| pending.round.is_usable(node);
-        if refusal.is_final() && pending.round.tally.short(usable).is_some() {
+        if refusal.is_final() && pending.round.tally.shortfall(usable).is_some() {
             return self.give_up(cx, pending);
         }
         self.put(pending);
@@ -259,7 +283,7 @@ impl Coordinator {
                 continue;
             };
             pending.timer = None;
-            if pending.wake() > cx.now {
+            if pending.wake_at() > cx.now {
                 self.put(pending);
             } else if pending.overtaken.is_awaited {
                 self.written(cx, pending);
@@ -277,11 +301,11 @@ impl Coordinator {
 
     /// Asks one more replica if a reply is late.
     fn hedge(&mut self, cx: &mut Ctx, pending: &mut Pending) {
-        let Some((_, hedge, pause)) = pending.round.hedge.take_if(|(at, ..)| *at <= cx.now) else { return };
-        let next = pending.round.entries.iter().position(|entry| entry.state == State::Unsent);
+        let Some(timer) = pending.round.hedge.take_if(|timer| timer.at <= cx.now) else { return };
+        let Some(next) = pending.round.next_unsent() else { return };
         // Without budget, the next resend asks the others.
-        if let Some(next) = next.filter(|_| self.hedging.charge(hedge)) {
-            pending.round.hedge = Some((cx.now + pause, hedge, pause));
+        if self.hedging.charge(timer.policy) {
+            pending.round.hedge = Some(HedgeTimer { at: cx.now + timer.delay, ..timer });
             pending.ask(cx, next);
         }
     }
@@ -291,12 +315,14 @@ impl Coordinator {
         if cx.now < pending.round.resend_at {
             return;
         }
+        // A sloppy write treats each replica that has not acknowledged by now as down.
         ask_fallbacks(cx, pending, |_, pending, owner| !pending.round.tally.has(owner));
         pending.round.back_off();
         pending.round.resend_at = cx.now + pending.round.resend_delay(cx.config.resend_after);
         if let Phase::Mint = pending.phase {
             return self.ask_for_dot_again(cx, pending);
         }
+        // A replica may have stored the first copy of a write, so its refusal of the second proves nothing.
         pending.maybe_written |= matches!(pending.phase, Phase::Write { .. });
         for at in 0..pending.round.entries.len() {
             let entry = &pending.round.entries[at];
@@ -307,15 +333,17 @@ impl Coordinator {
         }
     }
 
+    /// Parks an operation until more timestamps or ordinals are durably reserved.
     fn await_reservation(&mut self, mut pending: Box<Pending>) {
-        pending.wants_number = true;
+        pending.awaits_reservation = true;
         pending.phase = Phase::Waiting;
         self.put(pending);
     }
 
     /// Resumes the operations that wait for a reservation of timestamps or ordinals.
     pub(crate) fn resume_waiting(&mut self, cx: &mut Ctx) {
-        for number in self.numbers(|pending| matches!(pending.phase, Phase::Waiting) && pending.wants_number)
+        for number in
+            self.numbers(|pending| matches!(pending.phase, Phase::Waiting) && pending.awaits_reservation)
         {
             if let Some(pending) = self.take(number) {
                 self.resume(cx, pending);
@@ -327,7 +355,7 @@ impl Coordinator {
     pub(crate) fn restart_all(&mut self, cx: &mut Ctx) {
         for number in self.numbers(|_| true) {
             let Some(mut pending) = self.take(number) else { continue };
-            // Its level counts the old replicas. Record repair starts another.
+            // A rebuild's level is the number of the old replicas. Record repair starts a new rebuild.
             if pending.is_rebuild() {
                 self.give_up(cx, pending);
                 continue;
@@ -347,7 +375,7 @@ impl Coordinator {
         self.finish(cx, pending, Err(error));
     }
 
-    /// Replies to an operation.
+    /// Ends an operation, replies to its caller, and resumes the operations that waited for it.
     fn finish(&mut self, cx: &mut Ctx, mut pending: Box<Pending>, result: Result<Done, Error>) {
         self.remove(&pending);
         self.leave_repair(cx, &pending, None);
@@ -357,9 +385,11 @@ impl Coordinator {
                     pending.remember_attempt();
                 }
                 let mut session = pending.session.take();
-                if let Some(token) = session.as_mut().filter(|_| self.tokens_have_epochs && cx.view.epoch > 1)
-                {
-                    token.epoch = token.epoch.max(cx.view.epoch);
+                if let Some(token) = &mut session {
+                    // The epoch tells the session's next coordinator whether that node has missed a view.
+                    if self.tokens_have_epochs && cx.view.epoch > 1 {
+                        token.epoch = token.epoch.max(cx.view.epoch);
+                    }
                 }
                 let result = match result {
                     Ok(done) => Ok(Success { done, session }),
@@ -392,6 +422,7 @@ impl Hash for Coordinator {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum First {
     Everyone,
+    /// As many as meet the level. Hedges and resends ask the others.
     Enough,
     One,
 }

@@ -1,7 +1,16 @@
-//! Hinted handoff: the coordinator or a fallback node keeps the writes that a replica missed.
+//! Hinted handoff (Dynamo, section 4.6): another node keeps a write that a replica has missed, and delivers it later.
 //!
-//! The driver stores hints ([`Output::KeepHint`]) and replays them ([`Input::Replay`](crate::protocol::Input::Replay)). A stored
-//! hint counts toward a [`Sloppy`](crate::level::Sloppy) write, but not toward a [`Level`](crate::Level).
+//! A hint is a record together with the replica that it is meant for. It arises in two ways:
+//!
+//! - A write has met its level, and a replica has still not acknowledged it after a delay. The coordinator keeps the hint
+//!   ([`HintedHandoff::track`]).
+//! - A write with a [sloppy quorum](crate::level::Sloppy) asks a fallback node to keep the hint ([`HintedHandoff::requested`]).
+//!
+//! The driver stores hints ([`Output::KeepHint`]) in the [queue](crate::hints), and decides when to
+//! [replay](HintedHandoff::replay) them. A replay is an ordinary write request, which the replica merges, so it may be late or repeated.
+//! Hints expire before tombstones are purged, so a hint cannot bring back a deleted value.
+//!
+//! Reads do not see hints. A stored hint therefore counts toward a sloppy write, but never toward a [`Level`](crate::Level).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,8 +29,10 @@ use crate::types::keyspace::Manner;
 use crate::types::message::{Answer, Ask, CallId, Reply, Request};
 use crate::types::view::Member;
 
+/// The hints that this node is about to store, and those that it is delivering.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HintedHandoff {
+    /// The ID of the latest hint that was given to the driver.
     last_hint: u64,
     /// The latest hint that the driver has stored or rejected.
     last_answered: u64,
@@ -29,10 +40,11 @@ pub(crate) struct HintedHandoff {
     queued: Option<usize>,
     /// The requests to answer when the driver has stored their hints.
     storing: BTreeMap<HintId, (NodeId, CallId)>,
-    /// Writes that become hints at the given time, by operation number.
-    partial: BTreeMap<u64, Box<(PartialWrite, Time)>>,
+    /// Writes that become hints unless their replicas acknowledge first, by operation number.
+    partial: BTreeMap<u64, Box<TrackedWrite>>,
     /// Hints in flight, by request number.
     replays: BTreeMap<u64, Replay>,
+    /// When each partial write or replay is due, with its number.
     timers: BTreeSet<(Time, u64)>,
 }
 
@@ -42,17 +54,27 @@ pub(crate) struct PartialWrite {
     pub(crate) number: u64,
     pub(crate) key: Key,
     pub(crate) record: Bytes,
+    /// The replicas that have not acknowledged.
     pub(crate) lacking: Vec<NodeId>,
     pub(crate) sent_at: Time,
 }
 
 #[derive(Clone, Debug)]
+struct TrackedWrite {
+    write: PartialWrite,
+    /// When to store hints for the replicas that still lack the write.
+    hint_at: Time,
+}
+
+/// A hint in flight.
+#[derive(Clone, Debug)]
 struct Replay {
     id: HintId,
     /// The recipients that have not answered. One of each set must store the hint.
     sets: Vec<Vec<NodeId>>,
+    /// When the replay counts as unanswered.
     until: Time,
-    /// Until then, the wait is extended while the link is busy.
+    /// Up to this time, `until` is extended while the link is busy.
     deadline: Time,
 }
 
@@ -74,7 +96,7 @@ impl HintedHandoff {
         self.last_hint.saturating_sub(self.last_answered) as usize
     }
 
-    /// Stores a hint for a coordinator that cannot reach `owner`.
+    /// Acts as a fallback node: stores a hint for a coordinator that cannot reach the replica `owner`.
     pub(crate) fn requested(&mut self, cx: &mut Ctx, request: Request, owner: NodeId, record: Bytes) {
         let Request { from, epoch, call, key, manner } = request;
         let admitted = cx.check_epoch(from, epoch).and_then(|()| match cx.manner_of(key.keyspace) {
@@ -93,12 +115,14 @@ impl HintedHandoff {
     }
 
     fn store(&mut self, cx: &mut Ctx, owner: NodeId, key: Key, record: Bytes) -> HintId {
-        (self.last_hint, self.queued) = (self.last_hint + 1, None);
+        self.last_hint += 1;
+        self.queued = None;
         let id = HintId(self.last_hint);
         cx.outbox.push(Output::KeepHint { id, owner, key, record });
         id
     }
 
+    /// The driver has stored or rejected a hint. Only now may a fallback node answer, because the coordinator counts the hint as a copy.
     pub(crate) fn stored(&mut self, cx: &mut Ctx, id: HintId, kept: bool) {
         self.last_answered = self.last_answered.max(id.0);
         let Some((to, call)) = self.storing.remove(&id) else { return };
@@ -114,8 +138,8 @@ impl HintedHandoff {
         if self.replays.len() >= REPLAYS_MAX {
             return cx.outbox.push(Output::Replayed { id, delivered: Delivery::Unanswered });
         }
-        // The hint may be the only copy. It must outlast a change in progress, whichever way that ends, and it must not
-        // keep a removed node waiting for its target.
+        // The hint may be the only copy of the write. During a membership change, it must therefore reach both the current and the
+        // new replicas. Any replica of a set will do if the target is not in that set, or if this node was removed and must not wait.
         let is_listed = cx.view.member(cx.config.node).is_some();
         let recipients = |set: &[Member]| {
             let set: Vec<NodeId> = set.iter().map(|member| member.node).collect();
@@ -135,61 +159,86 @@ impl HintedHandoff {
     /// Stores hints for the replicas that do not acknowledge the write within the configured delay.
     pub(crate) fn track(&mut self, cx: &Ctx, write: PartialWrite) {
         let HandOff::After(delay) = cx.config.hand_off else { return };
+        // Beyond the limit, the write is left to read repair and anti-entropy.
         if self.partial.len() < cx.config.operations_max {
-            self.timers.insert((cx.now + delay, write.number));
-            self.partial.insert(write.number, Box::new((write, cx.now + delay)));
+            let hint_at = cx.now + delay;
+            self.timers.insert((hint_at, write.number));
+            self.partial.insert(write.number, Box::new(TrackedWrite { write, hint_at }));
         }
     }
 
     /// Handles a reply to a replay or a partial write. Returns the response time of the latter.
     pub(crate) fn answered(&mut self, cx: &mut Ctx, reply: Reply, answer: &Answer) -> Option<Duration> {
-        let from = reply.from;
+        self.replay_answered(cx, reply, answer);
+        if *answer != Answer::Done {
+            return None;
+        }
+        self.write_acknowledged(cx, reply)
+    }
+
+    /// Ends a replay once each of its sets has stored the hint, or one of them has no recipient left.
+    fn replay_answered(&mut self, cx: &mut Ctx, reply: Reply, answer: &Answer) {
         let number = reply.call.operation;
-        if let Some(replay) = self.replays.get_mut(&number) {
-            let delivered = match answer {
-                Answer::Done => Delivery::Done,
-                Answer::Refused(refusal) if refusal.is_final() => Delivery::Refused,
-                _ => Delivery::Unanswered,
-            };
-            replay.sets.retain(|set| delivered != Delivery::Done || !set.contains(&from));
-            replay.sets.iter_mut().for_each(|set| set.retain(|owner| *owner != from));
-            if replay.sets.is_empty() || replay.sets.iter().any(Vec::is_empty) {
-                cx.outbox.push(Output::Replayed { id: replay.id, delivered });
-                self.timers.remove(&(replay.until, number));
-                self.replays.remove(&number);
+        let Some(replay) = self.replays.get_mut(&number) else { return };
+        let delivered = match answer {
+            Answer::Done => Delivery::Done,
+            Answer::Refused(refusal) if refusal.is_final() => Delivery::Refused,
+            _ => Delivery::Unanswered,
+        };
+        if delivered == Delivery::Done {
+            replay.sets.retain(|set| !set.contains(&reply.from));
+        } else {
+            for set in &mut replay.sets {
+                set.retain(|recipient| *recipient != reply.from);
             }
         }
-        let (write, until) = &mut **self.partial.get_mut(&number).filter(|_| *answer == Answer::Done)?;
-        write.lacking.remove(write.lacking.iter().position(|node| *node == from)?);
+        if replay.sets.is_empty() || replay.sets.iter().any(Vec::is_empty) {
+            cx.outbox.push(Output::Replayed { id: replay.id, delivered });
+            self.timers.remove(&(replay.until, number));
+            self.replays.remove(&number);
+        }
+    }
+
+    /// A slow replica has stored a partial write after all, so it needs no hint. Returns its response time.
+    fn write_acknowledged(&mut self, cx: &Ctx, reply: Reply) -> Option<Duration> {
+        let number = reply.call.operation;
+        let TrackedWrite { write, hint_at } = &mut **self.partial.get_mut(&number)?;
+        let at = write.lacking.iter().position(|node| *node == reply.from)?;
+        write.lacking.remove(at);
         let took = cx.now.since(write.sent_at);
         if write.lacking.is_empty() {
-            self.timers.remove(&(*until, number));
+            self.timers.remove(&(*hint_at, number));
             self.partial.remove(&number);
         }
         Some(took)
     }
 
+    /// Ends the overdue replays, and turns the overdue partial writes into hints.
     pub(crate) fn wake(&mut self, cx: &mut Ctx, peers: &mut Peers) {
         while let Some(&(time, number)) = self.timers.first().filter(|(time, _)| *time <= cx.now) {
             self.timers.remove(&(time, number));
             if let Some(replay) = self.replays.remove(&number) {
-                let may_wait = cx.now < replay.deadline;
-                if may_wait
-                    && replay.sets.iter().flatten().any(|owner| peers.probe(cx, *owner, Urgency::Bulk))
-                {
-                    let until = cx.now + cx.config.resend_after.saturating_mul(5);
-                    self.timers.insert((until, number));
-                    self.replays.insert(number, Replay { until, ..replay });
-                } else {
-                    cx.outbox.push(Output::Replayed { id: replay.id, delivered: Delivery::Unanswered });
-                }
+                self.replay_overdue(cx, peers, number, replay);
             }
-            if let Some((write, _)) = self.partial.remove(&number).as_deref() {
+            if let Some(TrackedWrite { write, .. }) = self.partial.remove(&number).as_deref() {
                 let this = cx.config.node;
                 for owner in write.lacking.iter().filter(|owner| **owner != this) {
                     self.store(cx, *owner, write.key.clone(), write.record.clone());
                 }
             }
+        }
+    }
+
+    fn replay_overdue(&mut self, cx: &mut Ctx, peers: &mut Peers, number: u64, replay: Replay) {
+        // On a slow link, the hint may still be queued behind large messages. A repeat would only add to them.
+        let is_link_busy = cx.now < replay.deadline
+            && replay.sets.iter().flatten().any(|recipient| peers.probe(cx, *recipient, Urgency::Bulk));
+        if is_link_busy {
+            let until = cx.now + cx.config.resend_after.saturating_mul(5);
+            self.timers.insert((until, number));
+            self.replays.insert(number, Replay { until, ..replay });
+        } else {
+            cx.outbox.push(Output::Replayed { id: replay.id, delivered: Delivery::Unanswered });
         }
     }
 }

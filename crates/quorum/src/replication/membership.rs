@@ -1,5 +1,12 @@
-//! Decides when to adopt a view. Former replicas delete their copies when they adopt the view that completes a change, so
-//! its members must have caught up, and the current members must have agreed on it.
+//! Membership: decides when this node adopts a view.
+//!
+//! A change goes from a view, through a joint view in which operations need a quorum of both the old and the new replicas, to the
+//! view that completes it. Consecutive views therefore always have intersecting quorums.
+//!
+//! Former replicas delete their copies when they adopt the view that completes a change. The new members must therefore have caught up
+//! first, and the current members must have [agreed](agreement) on that view.
+//!
+//! Views come from the application ([`submitted`]), from the agreement, or from peers ([`Membership::follow`]).
 
 pub(crate) mod agreement;
 pub(crate) mod roster;
@@ -63,8 +70,13 @@ impl WaitingView {
 
 impl Membership {
     pub(crate) fn new(votes: Votes) -> Self {
-        let (submitted, waiting, caught_up) = Default::default();
-        Self { submitted, agreement: Agreement::new(votes), waiting, caught_up, probe_at: Time::ZERO }
+        Self {
+            submitted: Submitted::default(),
+            agreement: Agreement::new(votes),
+            waiting: Vec::new(),
+            caught_up: BTreeMap::new(),
+            probe_at: Time::ZERO,
+        }
     }
 
     pub(crate) fn deadline(&self) -> Option<Time> {
@@ -112,9 +124,17 @@ impl Membership {
             }
             Witness::Older | Witness::Unknown => {}
         }
+        self.follow_unproven(cx, value)
+    }
+
+    /// Follows a later view from a peer that cannot vouch for it. Returns the view if adopting it risks nothing, and otherwise queues
+    /// it until its members confirm it.
+    fn follow_unproven(&mut self, cx: &Ctx, value: PlannedView) -> Option<PlannedView> {
+        let view = &value.view;
+        let current = &cx.view;
         let is_next = view.epoch == current.epoch.saturating_add(1);
         let has_our_next = current.next.as_ref() == Some(&view.members);
-        let has_records = cx.standing.is_full || cx.standing.filled >= current.epoch;
+        let has_records = cx.standing.is_caught_up || cx.standing.transferred_epoch >= current.epoch;
         let is_same = current.members == view.members && current.replicas == view.replicas;
         let moves_keys = !is_same && (has_records || (is_next && has_our_next));
         let knows_peers = cx.peers().into_iter().any(|node| cx.roster.known(node).is_some());
@@ -198,15 +218,16 @@ impl Membership {
         cx.unanswered.retain(|node, _| cx.view.member(*node).is_some());
         if !cx.is_member() {
             // It misses the writes of later quorums, so it must catch up if it comes back.
-            cx.standing.is_full = false;
+            cx.standing.is_caught_up = false;
         } else if old.epoch > 0 {
             let is_now =
                 |members, replicas| members == Some(&cx.view.members) && replicas == cx.view.replicas;
-            let has_joined = is_now(old.next.as_ref(), planned_replicas) && cx.standing.filled >= old.epoch;
-            cx.standing.is_full =
-                has_joined || (cx.standing.is_full && is_now(Some(&old.members), old.replicas));
+            let has_joined =
+                is_now(old.next.as_ref(), planned_replicas) && cx.standing.transferred_epoch >= old.epoch;
+            cx.standing.is_caught_up =
+                has_joined || (cx.standing.is_caught_up && is_now(Some(&old.members), old.replicas));
             // A restored node holds the keys of the old members only.
-            cx.standing.is_founding &= is_now(Some(&old.members), old.replicas);
+            cx.standing.is_bootstrapping &= is_now(Some(&old.members), old.replicas);
         }
         let is_same = old.members == cx.view.members && old.replicas == cx.view.replicas;
         let keys_moved = old.epoch > 0 && (old.next.is_some() || !is_same);
@@ -220,7 +241,7 @@ impl Membership {
 
     /// Stores the changed roster. Returns whether it starts a new epoch.
     pub(crate) fn roster_changed(&mut self, cx: &mut Ctx) -> bool {
-        cx.outbox.fence = cx.write_roster();
+        cx.outbox.epoch_batch = cx.write_roster();
         // A node with a new store has yet to catch up.
         self.caught_up.clear();
         let hash = cx.roster.hash();
@@ -315,8 +336,8 @@ pub(crate) fn check_view(cx: &mut Ctx, from: NodeId, view: &View) -> bool {
 
 /// The latest view epoch for which this node holds all its keys.
 pub(crate) fn caught_up(cx: &Ctx) -> u64 {
-    let full = if cx.standing.is_full { cx.view.epoch - u64::from(cx.view.next.is_some()) } else { 0 };
-    cx.standing.filled.max(full)
+    let full = if cx.standing.is_caught_up { cx.view.epoch - u64::from(cx.view.next.is_some()) } else { 0 };
+    cx.standing.transferred_epoch.max(full)
 }
 
 /// A node that has missed more views must be restarted with a current one.

@@ -1,8 +1,11 @@
 //! The handshake that precedes all other traffic from a peer.
 //!
-//! Two nodes check that they belong to one cluster and place keys alike. Each also reports the other's last known
-//! [`Mark`](crate::types::envelope::Mark), which reveals storage that was restored from an old copy. Messages from a peer are held until it has
-//! answered in this process incarnation, and again after a view change.
+//! Two nodes exchange hellos, and check that they belong to one cluster and place keys alike. Each also reports the other's last known
+//! [`Mark`](crate::types::envelope::Mark), which reveals storage that was restored from an old copy. Messages from a peer are held
+//! until it has answered in this process incarnation, and again after a view change.
+//!
+//! The submodules use what a hello carries: [`marks`] for rollbacks, [`drift`] for clocks, [`addresses`], and [`encoding`] and
+//! [`features`] for rolling upgrades.
 
 mod addresses;
 mod drift;
@@ -38,8 +41,8 @@ pub(crate) struct Peers {
     links: BTreeMap<NodeId, Link>,
     /// Messages that wait for a handshake, with their arrival times.
     held: VecDeque<(Time, NodeId, Envelope)>,
-    /// While starting, the node serves nothing: the time of the next round of greetings, and the end of the wait.
-    starting: Option<(Time, Time)>,
+    /// Set while the node waits for its first handshakes, and serves nothing.
+    starting: Option<Starting>,
     marks: Marks,
     /// The last peer of another cluster whose roster has another store for this node's ID, and when it said so.
     claim: Option<(NodeId, Time)>,
@@ -51,6 +54,21 @@ pub(crate) struct Peers {
     pub(crate) origin: origin::Origin,
 }
 
+#[derive(Clone, Copy, Debug)]
+struct Starting {
+    /// When to greet the silent peers again.
+    greet_at: Time,
+    /// When to stop waiting for them.
+    end: Time,
+}
+
+impl Starting {
+    fn deadline(self) -> Time {
+        self.greet_at.min(self.end)
+    }
+}
+
+/// The handshake with one peer, and what it has shown.
 #[derive(Clone, Debug, Default)]
 struct Link {
     state: State,
@@ -102,7 +120,7 @@ enum State {
 
 impl Peers {
     pub(crate) fn new(cx: &Ctx, marks: Marks) -> Self {
-        let starting = Some((cx.now, cx.now + cx.config.handshake_wait()));
+        let starting = Some(Starting { greet_at: cx.now, end: cx.now + cx.config.handshake_wait() });
         Self {
             links: BTreeMap::new(),
             held: VecDeque::new(),
@@ -122,7 +140,7 @@ impl Peers {
     }
 
     pub(crate) fn deadline(&self) -> Option<Time> {
-        self.starting.map(|(greet, end)| greet.min(end)).into_iter().chain(self.marks.deadline()).min()
+        self.starting.map(Starting::deadline).into_iter().chain(self.marks.deadline()).min()
     }
 
     /// The setting for which a peer is rejected, if it is.
@@ -168,7 +186,10 @@ impl Peers {
     /// Finds out whether the claimant still runs.
     pub(crate) fn recheck_claims(&mut self, cx: &mut Ctx) {
         let is_due = self.claim.is_some_and(|(_, heard)| cx.now.since(heard) >= CLAIM_LIFE / 5);
-        if let Some(peer) = self.claimant(cx).filter(|_| is_due) {
+        if !is_due {
+            return;
+        }
+        if let Some(peer) = self.claimant(cx) {
             self.greet(cx, peer);
         }
     }
@@ -233,15 +254,18 @@ impl Peers {
         cx.peer_clocks.remove(&peer);
     }
 
+    /// Whether the handshake with a message's sender allows handling the message.
     pub(crate) fn is_verified(&self, cx: &Ctx, from: NodeId, message: &Envelope) -> bool {
-        let Some(link) = self.links.get(&from).filter(|_| !self.is_starting()) else {
+        if self.is_starting() {
             return false;
-        };
+        }
+        let Some(link) = self.links.get(&from) else { return false };
         // A message of another epoch counts for nothing, but makes the nodes exchange their views.
         let is_agreed = link.agreed == cx.view.epoch || message.epoch.view != cx.view.epoch;
         link.state == State::Legacy || (link.state == State::Verified(message.store) && is_agreed)
     }
 
+    /// Keeps a message until its sender is verified, and starts that handshake.
     pub(crate) fn hold(&mut self, cx: &mut Ctx, from: NodeId, message: Envelope) {
         let link = self.links.entry(from).or_default();
         if let Payload::Base(Body::Roster(roster)) = &message.payload {
@@ -259,7 +283,7 @@ impl Peers {
     /// Ends the start if all peers have answered or the wait is over. Returns whether the actor ID must change, because
     /// a silent peer may hold dots that this storage has forgotten.
     pub(crate) fn end_start(&mut self, cx: &Ctx) -> bool {
-        let Some((_, end)) = self.starting else { return false };
+        let Some(Starting { end, .. }) = self.starting else { return false };
         let states: Vec<State> = cx.peers().into_iter().map(|peer| self.state(peer)).collect();
         if cx.now < end && states.contains(&State::Unknown) {
             return false;
@@ -287,10 +311,11 @@ impl Peers {
 
     /// Greets the silent peers during the start. Returns whether that was due.
     pub(crate) fn wake_start(&mut self, cx: &mut Ctx) -> bool {
-        let Some((_, end)) = self.starting.filter(|(greet, end)| *greet.min(end) <= cx.now) else {
+        let Some(Starting { end, .. }) = self.starting.filter(|starting| starting.deadline() <= cx.now)
+        else {
             return false;
         };
-        self.starting = Some((cx.now + cx.config.handshake_wait() / 5, end));
+        self.starting = Some(Starting { greet_at: cx.now + cx.config.handshake_wait() / 5, end });
         for peer in cx.peers() {
             if self.state(peer) == State::Unknown {
                 self.greet(cx, peer);
@@ -325,7 +350,7 @@ impl Peers {
     fn hello(&self, cx: &Ctx, peer: NodeId) -> Hello {
         let mut view = BytesMut::new();
         put_view(&cx.view, &mut view);
-        let is_new = !cx.has_cluster() && !cx.standing.is_founding && cx.layout.used().is_empty();
+        let is_new = !cx.has_cluster() && !cx.standing.is_bootstrapping && cx.layout.used().is_empty();
         Hello {
             asks: false,
             boot: cx.boot,
@@ -334,7 +359,7 @@ impl Peers {
             mark: self.marks.of(peer),
             registered: cx.roster.known(peer),
             has_forsaken: self.marks.forsaken.contains(&peer),
-            is_refilling: !cx.standing.is_full && cx.standing.leftovers != Leftovers::Everything,
+            is_refilling: !cx.standing.is_caught_up && cx.standing.leftovers != Leftovers::Everything,
             wall: cx.clock.time(cx.now),
             view: xxh3_64(&view),
             // Too short to reveal the secret.
@@ -362,6 +387,7 @@ impl Peers {
         let mismatch = conflict.or_else(|| ours.difference(theirs));
         let link = self.links.entry(from).or_default();
         let verified = State::Verified(theirs.store);
+        // Only a hello that answers this process incarnation verifies a peer. Any other may have been delayed since before a restart.
         link.state = match conflict {
             Some(_) => State::Rejected,
             None if theirs.answers == Some(cx.boot) || link.state == verified => verified,
@@ -384,8 +410,11 @@ impl Peers {
         link.acknowledged = 0;
         let asks = link.state == State::Unknown;
         let is_news = std::mem::replace(&mut link.mismatch, mismatch) != mismatch;
-        if let Some(field) = mismatch.filter(|_| is_news) {
-            cx.event(Event::Mismatch { peer: from, field, is_rejected: conflict.is_some() });
+        match mismatch {
+            Some(field) if is_news => {
+                cx.event(Event::Mismatch { peer: from, field, is_rejected: conflict.is_some() })
+            }
+            _ => {}
         }
         if conflict.is_none() {
             self.support_reported(cx, from, epoch, theirs.support);

@@ -1,13 +1,24 @@
-//! The replica role: stores this node's records.
+//! The replica: stores this node's records, and answers the coordinators' requests.
+//!
+//! A request passes through these steps:
+//!
+//! 1. [`Replica::requested`] checks that the request is of this epoch, and that this node may serve its key.
+//! 2. [`Replica::submit`] has the driver load the key's record, unless the record is in memory.
+//! 3. [`apply`] computes the answer and the new record.
+//! 4. [`Replica::answer`] holds the answer back until the state that it reports is durable. A quorum that has acknowledged a write, or
+//!    has shown it to a reader, therefore still has it after a crash.
+//!
+//! State transfer, anti-entropy and record repair reach the records through the same queue, as other kinds of [`Job`].
 
 mod apply;
 mod arrivals;
 mod counters;
+mod dot_requests;
 mod held;
 mod ticket;
 
+use std::collections::VecDeque;
 use std::collections::hash_map::Entry;
-use std::collections::{BTreeMap, VecDeque};
 use std::hash::{Hash, Hasher};
 
 use bytes::Bytes;
@@ -16,19 +27,21 @@ use quorate_storage::internal::keys::{KeyHasher, KeyMap};
 use quorate_storage::{Key, Write};
 
 use self::arrivals::Arrivals;
-pub(crate) use self::counters::Counters;
+pub(crate) use self::counters::{Counters, DotsEntry};
+use self::dot_requests::{DotRequests, Earlier};
 use self::held::{Change, Held};
 pub(crate) use self::ticket::Ticket;
 use crate::replication::context::metadata::Leftovers;
-use crate::replication::context::{Asker, Ctx, Deferred};
+use crate::replication::context::{Asker, Ctx, Deferred, Role};
 use crate::types::error::Refusal;
 use crate::types::io::{Event, Output};
 use crate::types::keyspace::Manner;
 use crate::types::message::{Answer, Ask, CallId, Epoch, Request};
 use crate::types::record::{Record, Stored, Traits, copy_digest};
 
-/// A record is read once and stays in memory until its changes are durable. Jobs on one key run in order, and a reply
-/// waits until the state that it reports is durable.
+/// The records that are being worked on.
+///
+/// A record is read once and stays in memory until its changes are durable. Jobs on one key run in order.
 #[derive(Clone, Debug)]
 pub(crate) struct Replica {
     slots: KeyMap<Slot>,
@@ -36,13 +49,14 @@ pub(crate) struct Replica {
     unpersisted: VecDeque<(u64, Key)>,
     /// Requests that wait for a record, or whose answer waits for a write.
     waiting: usize,
-    minted: Minted,
+    dot_requests: DotRequests,
     arrivals: Arrivals,
     counters: Counters,
 }
 
 /// Follows what happens to the records. The replica calls it synchronously and lends it the keys.
 pub(crate) trait Observer {
+    /// A record was written or deleted. The change is not durable yet.
     fn changed(&mut self, cx: &Ctx, key: &Key, before: Traits, after: Traits);
     /// A loaded record is corrupt or has a wrong timestamp.
     fn damaged(&mut self, cx: &mut Ctx, key: &Key);
@@ -54,54 +68,16 @@ pub(crate) trait Observer {
     fn push(&mut self, cx: &mut Ctx, to: NodeId, key: &Key, record: Option<(&Record, &Bytes)>, batch: u64);
 }
 
-/// Recent requests for dots, and the refusals among them.
-#[derive(Clone, Debug, Default)]
-struct Minted {
-    known: BTreeMap<CallId, Option<Refusal>>,
-    order: VecDeque<CallId>,
-    /// The number of requests that were ever noted.
-    count: u64,
-}
-
-impl Minted {
-    /// The outcome of a repeated request; `None` if it is new.
-    fn note(&mut self, call: CallId) -> Option<Option<Refusal>> {
-        if let Some(outcome) = self.known.get(&call) {
-            return Some(*outcome);
-        }
-        self.known.insert(call, None);
-        self.order.push_back(call);
-        self.count += 1;
-        if self.order.len() > MINTED_MAX {
-            if let Some(oldest) = self.order.pop_front() {
-                self.known.remove(&oldest);
-            }
-        }
-        None
-    }
-
-    /// Whether [`note`](Self::note) can tell if a request with this ticket is new.
-    fn can_judge(&self, cx: &Ctx, call: &CallId, ticket: Ticket) -> bool {
-        let is_recent =
-            self.count.checked_sub(ticket.position).is_some_and(|since| since < MINTED_MAX as u64);
-        self.known.contains_key(call) || (ticket.boot == cx.boot && is_recent)
-    }
-
-    fn refusal(&self, call: &CallId) -> Option<Refusal> {
-        self.known.get(call).copied().flatten()
-    }
-
-    fn refuse(&mut self, call: CallId, refusal: Refusal) {
-        if let Some(outcome) = self.known.get_mut(&call) {
-            *outcome = Some(refusal);
-        }
-    }
-}
-
 #[derive(Clone, Debug)]
 enum Slot {
-    /// The record is being read: the epoch at the start, the first job, and the later ones.
-    Loading(Epoch, Job, Vec<Job>),
+    /// The record is being read.
+    Loading {
+        /// The epoch in which the read began.
+        epoch: Epoch,
+        /// The job that caused the read. It is apart from the later ones, so that the usual case needs no allocation.
+        first: Job,
+        later: Vec<Job>,
+    },
     Held(Held),
 }
 
@@ -130,7 +106,7 @@ impl Replica {
             slots,
             unpersisted: VecDeque::new(),
             waiting: 0,
-            minted: Minted::default(),
+            dot_requests: DotRequests::default(),
             arrivals,
             counters,
         }
@@ -156,6 +132,7 @@ impl Replica {
         self.counters.new_mark(cx);
     }
 
+    /// Handles a coordinator's request.
     pub(crate) fn requested(
         &mut self,
         cx: &mut Ctx,
@@ -165,37 +142,43 @@ impl Replica {
     ) {
         let Request { from, call, .. } = request;
         let has_data_type = cx.data_type_of(request.key.keyspace).is_some();
+        // An update of a set, map or counter must not be applied twice, so it is refused if a repeat could go unnoticed.
         if let (Ask::Mint { value, .. }, true) = (&ask, has_data_type) {
             let Some((ticket, _)) = Ticket::split(value.as_ref()) else {
                 return cx.reply(from, call, Answer::Refused(Refusal::Keyspace));
             };
-            if !self.minted.can_judge(cx, &call, ticket) {
+            if !self.dot_requests.can_detect_repeat(cx, &call, ticket) {
                 return cx.reply(from, call, Answer::Refused(Refusal::Changed));
             }
         }
         let is_mint = matches!(ask, Ask::Mint { .. });
         // A repeated request for a dot gets the same answer, because a second dot would be a second write.
-        let known = if is_mint { self.minted.note(call) } else { None };
-        if let Some(refusal) = known.flatten().or_else(|| self.admit(cx, &request, &ask).err()) {
-            match known {
-                // The first request succeeded, whatever has changed since.
-                Some(None) => return,
-                None if is_mint => self.minted.refuse(call, refusal),
-                _ => {}
+        let earlier = if is_mint { self.dot_requests.note(call) } else { None };
+        if let Some(Earlier::Refused(refusal)) = earlier {
+            return cx.reply(from, call, Answer::Refused(refusal));
+        }
+        if let Err(refusal) = self.admit(cx, &request, &ask) {
+            if earlier == Some(Earlier::Admitted) {
+                // The first copy has succeeded, so a refusal would wrongly tell the coordinator that the write had no effect.
+                return;
+            }
+            if is_mint {
+                self.dot_requests.refuse(call, refusal);
             }
             return cx.reply(from, call, Answer::Refused(refusal));
         }
         if has_data_type && ask == Ask::Tag {
             self.waiting += 1;
-            let ticket = Ticket { boot: cx.boot, position: self.minted.count };
+            let ticket = Ticket { boot: cx.boot, position: self.dot_requests.count };
             return self.answer(cx, 0, from, call, ticket.to_answer());
         }
         // The record shows the first request's value, or what has replaced it.
-        let ask = if known.is_some() { Ask::Read } else { ask };
+        let ask = if earlier.is_some() { Ask::Read } else { ask };
         self.waiting += 1;
         self.submit(cx, observer, request.key, Job::Request { from, call, ask });
     }
 
+    /// Checks that this node may serve a request now.
     fn admit(&self, cx: &mut Ctx, request: &Request, ask: &Ask) -> Result<(), Refusal> {
         cx.check_epoch(request.from, request.epoch)?;
         let manner = cx.manner_of(request.key.keyspace).ok_or(Refusal::Keyspace)?;
@@ -207,7 +190,7 @@ impl Replica {
         }
         // A current replica that is catching up may have lost a promise, or a copy that a quorum relies on. It can
         // still store writes. A joining replica may answer, because a quorum of the current ones is asked too.
-        let is_behind = may_store(cx, &request.key)? && !cx.standing.is_full;
+        let is_behind = may_store(cx, &request.key)? && !cx.standing.is_caught_up;
         if is_behind && !matches!(ask, Ask::Write { .. }) {
             return Err(Refusal::Filling);
         }
@@ -218,7 +201,7 @@ impl Replica {
     pub(crate) fn submit(&mut self, cx: &mut Ctx, observer: &mut impl Observer, key: Key, job: Job) {
         match self.slots.entry(key) {
             Entry::Occupied(mut slot) => match slot.get_mut() {
-                Slot::Loading(.., later) => later.push(job),
+                Slot::Loading { later, .. } => later.push(job),
                 Slot::Held(held) => {
                     let mut held = std::mem::take(held);
                     let key = slot.key().clone();
@@ -228,7 +211,7 @@ impl Replica {
             },
             Entry::Vacant(slot) => {
                 cx.outbox.push(Output::Load { key: slot.key().clone() });
-                slot.insert(Slot::Loading(cx.epoch, job, Vec::new()));
+                slot.insert(Slot::Loading { epoch: cx.epoch, first: job, later: Vec::new() });
             }
         }
     }
@@ -236,7 +219,7 @@ impl Replica {
     /// Deletes a leftover without reading it. If the record was in memory, returns what it was.
     pub(crate) fn erase(&mut self, cx: &mut Ctx, key: &Key) -> Option<Traits> {
         match self.slots.get_mut(key) {
-            Some(Slot::Loading(.., later)) => later.push(Job::Remove),
+            Some(Slot::Loading { later, .. }) => later.push(Job::Remove),
             Some(Slot::Held(held)) if held.bytes.is_some() => {
                 let before = held.traits();
                 let removed = self.store(cx, key, Change::removed());
@@ -249,6 +232,7 @@ impl Replica {
         None
     }
 
+    /// Runs the jobs that have waited for a record.
     pub(crate) fn loaded(
         &mut self,
         cx: &mut Ctx,
@@ -257,8 +241,11 @@ impl Replica {
         bytes: Option<Bytes>,
     ) {
         let (epoch, first, later) = match self.slots.remove(&key) {
-            Some(Slot::Loading(epoch, first, later)) => (epoch, first, later),
-            Some(held) => return drop(self.slots.insert(key, held)),
+            Some(Slot::Loading { epoch, first, later }) => (epoch, first, later),
+            Some(held) => {
+                self.slots.insert(key, held);
+                return;
+            }
             None => return,
         };
         let mut held = Held::load(bytes.map(|bytes| Stored::decode((&key).into(), bytes)));
@@ -271,7 +258,7 @@ impl Replica {
         for (place, job) in std::iter::once(first).chain(later).enumerate() {
             let refusal = match &job {
                 // It may repeat a request for a dot that was just refused. The record would pass for a success.
-                Job::Request { call, ask: Ask::Read, .. } if place > 0 => self.minted.refusal(call),
+                Job::Request { call, ask: Ask::Read, .. } if place > 0 => self.dot_requests.refusal(call),
                 Job::Request { ask: Ask::Read, .. }
                 | Job::Push { .. }
                 | Job::Compare { .. }
@@ -291,14 +278,19 @@ impl Replica {
         }
     }
 
+    /// Runs a job on a record that is in memory.
     fn run(&mut self, cx: &mut Ctx, observer: &mut impl Observer, key: &Key, held: &mut Held, job: Job) {
         if let Job::Push { to } = job {
             let _ = held.read();
             return observer.push(cx, to, key, held.record.as_ref().zip(held.bytes.as_ref()), held.sequence);
         }
         if let Job::Compare { asker, digest } = job {
-            let intact = held.bytes.as_ref().zip(held.manner).filter(|_| !held.is_damaged);
-            let is_same = intact.is_some_and(|(bytes, manner)| copy_digest(bytes, manner) == digest);
+            let is_same = !held.is_damaged
+                && held
+                    .bytes
+                    .as_ref()
+                    .zip(held.manner)
+                    .is_some_and(|(bytes, manner)| copy_digest(bytes, manner) == digest);
             let lacking = (!is_same).then(|| key.clone());
             return cx.outbox.defer(held.sequence, Deferred::Compared { asker, lacking });
         }
@@ -350,7 +342,7 @@ impl Replica {
         match job {
             Job::Request { from, call, ask } => {
                 if let (Ask::Mint { .. }, Answer::Refused(refusal)) = (ask, &answer) {
-                    self.minted.refuse(call, *refusal);
+                    self.dot_requests.refuse(call, *refusal);
                 }
                 self.answer(cx, batch, from, call, answer);
             }
@@ -366,7 +358,8 @@ impl Replica {
 
     /// Replies once `batch` is durable, and also the epoch that the reply will carry.
     pub(crate) fn answer(&mut self, cx: &mut Ctx, batch: u64, to: NodeId, call: CallId, answer: Answer) {
-        if let Some(batch) = [batch, cx.outbox.fence].into_iter().find(|batch| !cx.outbox.is_durable(*batch))
+        if let Some(batch) =
+            [batch, cx.outbox.epoch_batch].into_iter().find(|batch| !cx.outbox.is_durable(*batch))
         {
             return cx.outbox.defer(batch, Deferred::Answer { to, call, answer });
         }
@@ -391,7 +384,7 @@ impl Hash for Replica {
         let slots = self.slots.iter().map(|(key, slot)| {
             let mut hasher = Fingerprint::default();
             match slot {
-                Slot::Loading(.., later) => (key, later.len()).hash(&mut hasher),
+                Slot::Loading { later, .. } => (key, later.len()).hash(&mut hasher),
                 Slot::Held(held) => (key, &held.bytes).hash(&mut hasher),
             }
             hasher.finish()
@@ -403,12 +396,11 @@ impl Hash for Replica {
 
 /// Refuses a key that may not be stored here now. Returns whether this node is a current replica, not a joining one.
 fn may_store(cx: &Ctx, key: &Key) -> Result<bool, Refusal> {
-    match (cx.owns(key), cx.standing.leftovers) {
-        ((false, _), _) => Err(Refusal::NotOwner),
-        (_, Leftovers::Everything) | ((_, false), Leftovers::Unowned) => Err(Refusal::Filling),
-        ((_, is_current), _) => Ok(is_current),
+    let role = cx.role(key);
+    match (role, cx.standing.leftovers) {
+        (Role::Outsider, _) => Err(Refusal::NotOwner),
+        // The storage scan may be about to delete what is stored under the key.
+        (_, Leftovers::Everything) | (Role::Joining, Leftovers::Unowned) => Err(Refusal::Filling),
+        _ => Ok(role == Role::Current),
     }
 }
-
-/// How many requests for dots are remembered, so that a duplicated message gets no second dot.
-const MINTED_MAX: usize = 16_384;

@@ -36,7 +36,7 @@ impl Scans {
 
     pub(crate) fn requested(&mut self, cx: &mut Ctx, from: NodeId, epoch: Epoch, list: List) {
         if cx.accepts_epoch(from, epoch)
-            && cx.standing.is_full
+            && cx.standing.is_caught_up
             && cx.config.keyspaces.contains_key(&list.from.keyspace)
             && self.serving.len() < LISTS_MAX
         {
@@ -50,7 +50,7 @@ impl Scans {
         let Some((to, _, list)) = self.serving.remove(&id).filter(|(_, epoch, _)| *epoch == cx.epoch) else {
             return;
         };
-        let mut next = scanned.records.last().filter(|_| !scanned.ended).map(|(key, _)| after(key));
+        let mut next = if scanned.ended { None } else { scanned.records.last().map(|(key, _)| after(key)) };
         let is_deleted = |key: &Bytes, record: Bytes| {
             let stored = Stored::decode(Location::record(list.from.keyspace, key), record);
             Record::decode(&stored.record).is_ok_and(|record| record.tombstone().is_some())

@@ -28,7 +28,7 @@ impl Store {
     ///
     /// use quorate_quorum::storage::backup::{BackupInfo, restore};
     /// assert!(BackupInfo::read(&file)?.is_complete());
-    /// let mut storage = MemoryStorage::drawn()?;
+    /// let mut storage = MemoryStorage::random()?;
     /// restore(&file, &mut storage)?;
     /// # Ok(()) }
     /// ```

@@ -87,13 +87,23 @@ impl Commands {
         }
         #[cfg(feature = "procedures")]
         for (id, result) in core.finished_procedures() {
-            self.procedures.remove(&id).map(|reply| reply.send(result));
+            if let Some(reply) = self.procedures.remove(&id) {
+                let _ = reply.send(result);
+            }
         }
         #[cfg(feature = "procedures")]
-        self.procedures.retain(|id, reply| reply.is_closed().then(|| core.cancel_procedure(*id)).is_none());
+        self.procedures.retain(|id, reply| {
+            let is_abandoned = reply.is_closed();
+            if is_abandoned {
+                core.cancel_procedure(*id);
+            }
+            !is_abandoned
+        });
         #[cfg(feature = "scan")]
         for (id, result) in core.finished_lists() {
-            self.lists.remove(&id).map(|reply| reply.send(result));
+            if let Some(reply) = self.lists.remove(&id) {
+                let _ = reply.send(result);
+            }
         }
     }
 }

@@ -1,3 +1,5 @@
+//! Connects a store to its failure detector.
+
 use quorate_core::{Liveness, NodeId};
 
 /// The source of a store's suspicions.

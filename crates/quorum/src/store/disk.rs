@@ -15,7 +15,7 @@ use crate::types::io::{Input, Output};
 
 pub(super) struct Disk {
     storage: Box<dyn Storage>,
-    shelf: Shelf,
+    hint_queue: Shelf,
     /// The node's time and the wall clock, from the last [`Job::Hints`].
     now: Time,
     wall: Time,
@@ -59,10 +59,10 @@ pub(crate) enum Job {
 }
 
 impl Disk {
-    pub(super) fn new(storage: Box<dyn Storage>, shelf: Shelf) -> Self {
+    pub(super) fn new(storage: Box<dyn Storage>, hint_queue: Shelf) -> Self {
         let hints = SharedHintCounts::default();
-        hints.lock().queued = shelf.len();
-        Self { storage, shelf, now: Time::ZERO, wall: Time::ZERO, removed: 0, hints }
+        hints.lock().queued = hint_queue.len();
+        Self { storage, hint_queue, now: Time::ZERO, wall: Time::ZERO, removed: 0, hints }
     }
 }
 
@@ -73,7 +73,7 @@ impl quorate_driver::Storage<StoreHost> for Disk {
         jobs: impl Iterator<Item = Job>,
         mut done: impl FnMut(Input),
     ) -> Result<(), Arc<StorageError>> {
-        let Self { storage, shelf, now: shelf_now, wall: shelf_wall, removed, hints: counts } = self;
+        let Self { storage, hint_queue, now: hints_now, wall: hints_wall, removed, hints: counts } = self;
         let mut newest = None;
         let mut hints = Vec::new();
         let mut is_changed = false;
@@ -92,22 +92,9 @@ impl quorate_driver::Storage<StoreHost> for Disk {
                     continue;
                 }
                 Job::Hints { now, wall } => {
-                    *shelf_now = now;
-                    *shelf_wall = wall;
-                    let before = shelf.expired();
-                    for Due { id, owner, key, record } in note(shelf.due(now, wall)).unwrap_or_default() {
-                        done(Input::Replay { id, owner, key, record });
-                    }
-                    let expired = shelf.expired();
-                    if std::mem::replace(removed, expired + shelf.delivered()) != *removed {
-                        note(shelf.sync());
-                    }
-                    if expired.checked_ilog2() > before.checked_ilog2() {
-                        tracing::warn!(
-                            target: LOG_TARGET,
-                            "{expired} hints have expired; any sloppy writes among them that reached no replica are lost"
-                        );
-                    }
+                    *hints_now = now;
+                    *hints_wall = wall;
+                    replay_hints(hint_queue, now, wall, removed, &mut done);
                     continue;
                 }
             };
@@ -129,31 +116,31 @@ impl quorate_driver::Storage<StoreHost> for Disk {
                     done(Input::Scanned { id, scanned });
                 }
                 Output::KeepHint { id, owner, key, record } => {
-                    let kept = shelf.keep(*shelf_wall, owner, &key, &record);
-                    hints.push((id, note(kept).unwrap_or(false)));
+                    let kept = hint_queue.keep(*hints_wall, owner, &key, &record);
+                    hints.push((id, log_hint_failure(kept).unwrap_or(false)));
                 }
-                Output::Replayed { id, delivered } => shelf.replayed(*shelf_now, id, delivered),
+                Output::Replayed { id, delivered } => hint_queue.replayed(*hints_now, id, delivered),
                 // The host submits no other output.
                 Output::Send { .. } | Output::Reply { .. } | Output::Event(_) => {}
             }
         }
         unwritten.write_to(storage.as_mut())?;
         // Hints in the storage share the sync of the records.
-        let is_flushed = hints.is_empty() || note(shelf.flush()).is_some();
+        let is_flushed = hints.is_empty() || log_hint_failure(hint_queue.flush()).is_some();
         if let Some(newest) = newest {
             storage.sync()?;
             done(Input::Persisted(newest));
         }
         // After a failure of the hint log, the node continues without hints.
-        let is_synced = hints.is_empty() || (is_flushed && note(shelf.sync()).is_some());
+        let is_synced = hints.is_empty() || (is_flushed && log_hint_failure(hint_queue.sync()).is_some());
         if is_changed {
             let mut counts = counts.lock();
             let rejected =
                 counts.rejected + hints.iter().filter(|(_, kept)| !(*kept && is_synced)).count() as u64;
             *counts = HintCounts {
-                queued: shelf.len(),
-                delivered: shelf.delivered(),
-                expired: shelf.expired(),
+                queued: hint_queue.len(),
+                delivered: hint_queue.delivered(),
+                expired: hint_queue.expired(),
                 rejected,
             };
         }
@@ -164,7 +151,7 @@ impl quorate_driver::Storage<StoreHost> for Disk {
     }
 
     fn blocks(&self) -> bool {
-        self.storage.blocks() || self.shelf.blocks()
+        self.storage.blocks() || self.hint_queue.blocks()
     }
 }
 
@@ -202,8 +189,28 @@ impl SharedHintCounts {
     }
 }
 
+/// Passes the hints that are due to the node. `removed` is the number of delivered and expired hints whose removal was synced.
+fn replay_hints(queue: &mut Shelf, now: Time, wall: Time, removed: &mut u64, mut done: impl FnMut(Input)) {
+    let expired_before = queue.expired();
+    for Due { id, owner, key, record } in log_hint_failure(queue.due(now, wall)).unwrap_or_default() {
+        done(Input::Replay { id, owner, key, record });
+    }
+    let expired = queue.expired();
+    if *removed != expired + queue.delivered() {
+        *removed = expired + queue.delivered();
+        log_hint_failure(queue.sync());
+    }
+    // Warn each time that the count doubles.
+    if expired.checked_ilog2() > expired_before.checked_ilog2() {
+        tracing::warn!(
+            target: LOG_TARGET,
+            "{expired} hints have expired; any sloppy writes among them that reached no replica are lost"
+        );
+    }
+}
+
 /// Logs a failure of the hint log, which does not stop the node.
-fn note<T>(result: Result<T, StorageError>) -> Option<T> {
+fn log_hint_failure<T>(result: Result<T, StorageError>) -> Option<T> {
     result
         .inspect_err(|error| tracing::warn!(target: LOG_TARGET, %error, "hint log failed; hints may be lost, check its disk"))
         .ok()

@@ -78,14 +78,37 @@ pub(crate) struct StoreHost {
     pub(super) times: watch::Sender<crate::types::staleness::AnswerTimes>,
     pub(super) progress: watch::Sender<Progress>,
     pub(super) self_describing: watch::Sender<Option<bool>>,
-    /// The published parts of the status that callers can wait for.
-    published: (Epoch, bool, u64, bool),
+    published: Milestones,
     /// Whether this turn began with a tick.
     ticked: bool,
-    /// The count of transferred records, when it last changed, and how long a stall must last to be logged.
-    stall: (u64, Time, Duration),
+    stall: Stall,
     /// The last reason for failing the health check that was logged.
     logged: Option<&'static str>,
+}
+
+/// The parts of the status that callers can wait for. A change is published at once, and not at the next tick.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Milestones {
+    epoch: Epoch,
+    is_caught_up: bool,
+    transferred_epoch: u64,
+    is_ready: bool,
+}
+
+impl Milestones {
+    fn new(status: &Status, is_ready: bool) -> Self {
+        Self { epoch: status.epoch, is_caught_up: status.is_full, transferred_epoch: status.filled, is_ready }
+    }
+}
+
+/// The last progress of state transfer.
+struct Stall {
+    /// The count of transferred records.
+    transferred: u64,
+    /// When that count last changed.
+    since: Time,
+    /// How long the stall must last for the next warning.
+    warn_after: Duration,
 }
 
 impl StoreHost {
@@ -118,7 +141,7 @@ impl StoreHost {
             health: HealthChecks::default(),
             outage: Outage::default(),
             hints_timed: None,
-            published: (status.epoch, status.is_full, status.filled, false),
+            published: Milestones::new(&status, false),
             is_ready: watch::Sender::new(false),
             #[cfg(feature = "metrics")]
             metrics: super::metrics::Metrics::new(status.node),
@@ -131,7 +154,7 @@ impl StoreHost {
             self_describing: watch::Sender::new(core.writes_self_describing()),
             hints,
             ticked: false,
-            stall: (0, Time::ZERO, STALL),
+            stall: Stall { transferred: 0, since: Time::ZERO, warn_after: STALL },
             logged: None,
         }
     }
@@ -140,8 +163,13 @@ impl StoreHost {
     fn poll_liveness(&mut self, cx: &mut Context<'_, Self>) {
         let Some(liveness) = &self.liveness else { return };
         let nodes = cx.core().view().nodes();
-        self.suspected
-            .retain(|node, _| nodes.binary_search(node).inspect_err(|_| liveness.forget(*node)).is_ok());
+        self.suspected.retain(|node, _| {
+            let is_listed = nodes.binary_search(node).is_ok();
+            if !is_listed {
+                liveness.forget(*node);
+            }
+            is_listed
+        });
         for node in nodes {
             if !self.suspected.contains_key(&node) {
                 liveness.watch(node);
@@ -156,10 +184,10 @@ impl StoreHost {
     /// Logs a state transfer that makes no progress, at doubling intervals.
     fn warn_of_stall(&mut self, now: Time, status: &Status) {
         let transferred = self.progress.borrow().transferred;
-        if status.lacks.is_empty() || transferred != self.stall.0 {
-            self.stall = (transferred, now, STALL);
-        } else if now.since(self.stall.1) >= self.stall.2 {
-            self.stall.2 = self.stall.2.saturating_mul(2);
+        if status.lacks.is_empty() || transferred != self.stall.transferred {
+            self.stall = Stall { transferred, since: now, warn_after: STALL };
+        } else if now.since(self.stall.since) >= self.stall.warn_after {
+            self.stall.warn_after = self.stall.warn_after.saturating_mul(2);
             tracing::warn!(
                 target: LOG_TARGET,
                 node = %status.node, lacks = ?status.lacks,
@@ -175,12 +203,16 @@ impl StoreHost {
             (NEEDS_OPERATOR.contains(reason) || *reason == JOINING) && now >= Time::ZERO + STALL
         };
         let reason = self.unfit.borrow().filter(is_due);
-        if let Some(reason) = reason.filter(|_| reason != self.logged) {
-            tracing::warn!(target: LOG_TARGET, %node, "{reason}");
+        match reason {
+            Some(reason) if Some(reason) != self.logged => {
+                tracing::warn!(target: LOG_TARGET, %node, "{reason}")
+            }
+            _ => {}
         }
         self.logged = reason;
     }
 
+    /// Gives the hint queue the time, at which it replays the hints that are due.
     fn time_hints(&mut self, wall: Time, cx: &mut Context<'_, Self>) {
         self.hints_timed = Some(cx.now());
         cx.submit(Job::Hints { now: cx.now(), wall });
@@ -284,13 +316,13 @@ impl Host for StoreHost {
         let now = cx.now();
         let status = cx.core().status();
         let ticked = std::mem::take(&mut self.ticked);
-        let awaited = (status.epoch, status.is_full, status.filled, cx.core().is_ready());
+        let milestones = Milestones::new(&status, cx.core().is_ready());
         // A caller that sees a new view must also see the work that it has caused.
-        if awaited != self.published || ticked {
+        if milestones != self.published || ticked {
             let fault_tolerance = self.stop_checks.mailbox().fault_tolerance();
             self.progress.send_replace(Progress { fault_tolerance, ..progress(cx.core(), &self.hints) });
         }
-        if awaited.0.view != self.published.0.view {
+        if milestones.epoch.view != self.published.epoch.view {
             self.view.send_replace(cx.core().view().clone());
         }
         let self_describing = cx.core().writes_self_describing();
@@ -304,15 +336,18 @@ impl Host for StoreHost {
             self.metrics.sample(&status, &self.progress.borrow());
         }
         // The counts of work in flight change in each turn, so they wait for a tick.
-        if awaited != self.published || ticked {
-            self.published = awaited;
+        if milestones != self.published || ticked {
+            self.published = milestones;
             let unfit = self.health.responsive(cx.now()).err().or(cx.core().unfit());
-            let unfit =
-                unfit.or(self.outage.reason(now).filter(|_| !self.stop_checks.reaches_enough(cx.core())));
+            let outage = match self.outage.reason(now) {
+                Some(reason) if !self.stop_checks.reaches_enough(cx.core()) => Some(reason),
+                _ => None,
+            };
+            let unfit = unfit.or(outage);
             // A change of health wakes the watchers too.
             let has_health_changed = self.unfit.send_replace(unfit) != unfit;
             self.publisher.update_status(|old| std::mem::replace(old, status) != *old || has_health_changed);
-            self.is_ready.send_replace(awaited.3);
+            self.is_ready.send_replace(milestones.is_ready);
         }
         self.commands.finish(cx.core_mut(), now);
     }

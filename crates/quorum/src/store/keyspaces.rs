@@ -1,3 +1,5 @@
+//! The handles of causal, last-writer-wins and register keyspaces.
+
 use std::time::Duration;
 
 use bytes::Bytes;

@@ -67,7 +67,9 @@ impl Metrics {
 /// A stopped node must not go on looking caught up.
 impl Drop for Metrics {
     fn drop(&mut self) {
-        self.gauges.iter().for_each(|gauge| gauge.set(0));
+        for gauge in &self.gauges {
+            gauge.set(0);
+        }
     }
 }
 

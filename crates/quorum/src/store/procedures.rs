@@ -26,7 +26,7 @@ impl Store {
     ///     .keyspace(PROFILES, Keyspace::LAST_WRITER)
     ///     .keyspace(FLAGS, Keyspace::REGISTER)
     ///     .keyspace(USERNAMES, Keyspace::CONSENSUS);
-    /// let new = Store::builder(transport, MemoryStorage::drawn()?, config)
+    /// let new = Store::builder(transport, MemoryStorage::random()?, config)
     ///     .seeds([seed])
     ///     .start()
     ///     .await?;

@@ -40,7 +40,8 @@ use crate::types::operation::{Action, Change, Done};
 /// for name in ["carol", "alice", "bob"] {
 ///     profiles.put(name, "user").await?;
 /// }
-/// let (mut names, mut next) = (Vec::new(), Some("".into()));
+/// let mut names = Vec::new();
+/// let mut next = Some("".into());
 /// while let Some(from) = next {
 ///     let page = profiles.scan(from, 2).await?;
 ///     names.extend(page.entries.into_iter().map(|(name, _role)| name));

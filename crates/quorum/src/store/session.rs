@@ -1,3 +1,5 @@
+//! A session token that keyspace handles share.
+
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use quorate_storage::internal::LOG_TARGET;

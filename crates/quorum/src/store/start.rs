@@ -1,3 +1,5 @@
+//! Starts a [`Store`]: recovers its storage, finds its cluster and spawns its task.
+
 use std::fmt;
 use std::sync::Arc;
 
@@ -116,7 +118,8 @@ impl Builder {
     /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// # let network = quorate_transport::MemoryNetwork::new(ClusterId::new(1));
-    /// # let (transport, storage) = (std::sync::Arc::new(network.join(NodeId::new(1))), MemoryStorage::drawn()?);
+    /// # let transport = std::sync::Arc::new(network.join(NodeId::new(1)));
+    /// # let storage = MemoryStorage::random()?;
     /// let config = Config::for_node(1).keyspace(KeyspaceId::new(1), Keyspace::LAST_WRITER);
     /// let store = Store::builder(transport, storage, config)
     ///     .seed(Seed::new("memory:1", 1))
@@ -189,7 +192,8 @@ impl Builder {
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// # let node = NodeId::new(1);
     /// # let transport = std::sync::Arc::new(quorate_transport::MemoryNetwork::new(ClusterId::new(1)).join(node));
-    /// # let (storage, config) = (MemoryStorage::drawn()?, Config::new(node, View::new(1, [Member::new(node)])));
+    /// # let storage = MemoryStorage::random()?;
+    /// # let config = Config::new(node, View::new(1, [Member::new(node)]));
     /// let store = Store::builder(transport.clone(), storage, config)
     ///     .failure_detector(FailureDetector::start(transport, Default::default())?)
     ///     .start()
@@ -298,7 +302,7 @@ impl Builder {
         let local = *transport.local();
         let limits = config.hints;
         let blocks = shared.blocks() || hints.as_ref().is_some_and(|log| log.blocks());
-        let founds = config.start == Start::Found;
+        let bootstraps = config.start == Start::Found;
         let has_keyspace = !config.keyspaces.contains_key(&HINTS);
         let adopting = transport.adopted_cluster();
         let read = move || {
@@ -309,7 +313,7 @@ impl Builder {
                 Err(error) => return Ok(Err(error)),
             };
             if let Some(log) = &mut hints {
-                let is_new_cluster = founds && matches!(restored::source(&recovered.states), Ok(Some(_)));
+                let is_new_cluster = bootstraps && matches!(restored::source(&recovered.states), Ok(Some(_)));
                 let is_own =
                     |cluster: ClusterId| cluster == name.id || (name.is_adopted && !cluster.is_named());
                 if log.cluster()?.is_some_and(|cluster| !is_own(cluster) || is_new_cluster) {
@@ -331,10 +335,14 @@ impl Builder {
             hints: hints.map(|hints| Arc::new(hints) as _),
         };
         restored::start_in(&mut recovered.states, local.cluster);
-        retired.into_iter().for_each(|keyspace| recovered.retire_keyspace(keyspace));
+        for keyspace in retired {
+            recovered.retire_keyspace(keyspace);
+        }
         let stored = recovery::stored_view(&recovered);
         #[cfg(feature = "procedures")]
-        let (member, is_new) = (config.own_member(), stored.is_none());
+        let member = config.own_member();
+        #[cfg(feature = "procedures")]
+        let is_new = stored.is_none();
         let Found { view, mut addresses, start } =
             self.seeds.find(&transport, protocol, &config, stored).await?;
         config.view = view;
@@ -353,12 +361,12 @@ impl Builder {
         let replicas_max = (1..=crate::types::view::View::REPLICAS_MAX)
             .rfind(|replicas| config.message_bytes_max(*replicas) <= transport.body_max())
             .unwrap_or(0);
-        let draw = || {
+        let random = || {
             quorate_driver::simulation::random()
                 .map_or_else(getrandom::u64, Ok)
                 .map_err(|error| StartError::Random(error.to_string()))
         };
-        let mut core = Node::new(config.clone(), recovered, BootId::new(draw()?), draw()?, Time::ZERO)?;
+        let mut core = Node::new(config.clone(), recovered, BootId::new(random()?), random()?, Time::ZERO)?;
         core.allow_self_describing(self.self_describing);
         #[cfg(feature = "procedures")]
         if let Seeds::Name(_) = self.seeds {

@@ -10,6 +10,7 @@ use quorate_storage::Key;
 use crate::types::error::Error;
 use crate::types::level::{Level, Sloppy};
 use crate::types::session::Token;
+use crate::types::version::Stamp;
 
 /// Identifies an operation. The driver must not reuse it within a process incarnation.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -107,12 +108,13 @@ pub struct Context {
     pub(crate) ttl: Option<Box<Duration>>,
 }
 
+/// The version of a key that a reader has seen: a version vector for a causal key, or a last-writer-wins timestamp.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(crate) enum Seen {
     #[default]
     Nothing,
     Dots(Box<VersionVector>),
-    Stamp(crate::types::version::Stamp),
+    Stamp(Stamp),
 }
 
 /// The reply to a successful operation.

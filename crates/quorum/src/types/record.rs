@@ -1,11 +1,14 @@
-//! What a replica stores under a key.
+//! What a replica stores under a key, and how two replicas' records merge.
+//!
+//! [`Record::merge`] is commutative, associative and idempotent for causal, last-writer-wins and register keys. Replicas that have
+//! seen the same writes therefore hold the same record, whatever the order and the route of those writes.
 
 mod codec;
-mod doubles;
+mod duplicates;
 mod stored;
 
 pub(crate) use codec::{put_ordinal, put_proposal, put_writes, read_proposal, read_writes};
-pub(crate) use doubles::{find, living, write_id, writes};
+pub(crate) use duplicates::{find_write, visible_siblings, write_id, write_ids};
 pub(crate) use stored::{SUFFIX_BYTES, Stored};
 
 use bytes::{Bytes, BytesMut};
@@ -39,7 +42,7 @@ pub(crate) struct Sibling {
     pub(crate) dependencies: Dependencies,
     /// The write ID, if a second replica may have been asked to assign a dot. Otherwise zero.
     pub(crate) write: u64,
-    /// The IDs of the latest writes that it replaced, newest first. See [`doubles`].
+    /// The IDs of the latest writes that it replaced, newest first. See [`duplicates`].
     pub(crate) replaced: Vec<u64>,
     /// The deletion time in seconds since the Unix epoch; zero if unknown.
     pub(crate) deleted: u32,
@@ -159,7 +162,7 @@ impl Traits {
             }
             _ => Some(digest(bytes)),
         };
-        Self { version, tombstone: record.tombstone().filter(|_| version.is_some()), waste: record.waste() }
+        Self { version, tombstone: version.and(record.tombstone()), waste: record.waste() }
     }
 }
 
@@ -194,7 +197,7 @@ impl Record {
             (Self::Causal(this), Self::Causal(other)) => {
                 let before = this.clone();
                 this.sync(other).map_err(|_| Refusal::TooLarge)?;
-                doubles::learn(this, other);
+                duplicates::copy_flags(this, other);
                 Ok(*this != before)
             }
             (Self::LastWriter(this), Self::LastWriter(other)) => {
@@ -260,7 +263,7 @@ impl Record {
     pub(crate) fn values(&self) -> Vec<Bytes> {
         match self {
             Self::Causal(set) => {
-                living(set).into_iter().filter_map(|sibling| sibling.value.clone()).collect()
+                visible_siblings(set).into_iter().filter_map(|sibling| sibling.value.clone()).collect()
             }
             Self::LastWriter(latest) => latest.value.iter().cloned().collect(),
             Self::Register(tagged) => tagged.value.iter().cloned().collect(),
@@ -288,11 +291,11 @@ impl Record {
     pub(crate) fn tombstone(&self) -> Option<u32> {
         match self {
             Self::Causal(set) => {
-                let living = living(set);
-                let is_deleted = living.iter().all(|sibling| sibling.value.is_none());
+                let visible = visible_siblings(set);
+                let is_deleted = visible.iter().all(|sibling| sibling.value.is_none());
                 // A deletion with an unknown time may be the latest.
-                let is_known = living.iter().all(|sibling| sibling.deleted > 0);
-                let latest = living.iter().map(|sibling| sibling.deleted).max().unwrap_or(0);
+                let is_known = visible.iter().all(|sibling| sibling.deleted > 0);
+                let latest = visible.iter().map(|sibling| sibling.deleted).max().unwrap_or(0);
                 is_deleted.then_some(if is_known { latest } else { 0 })
             }
             Self::LastWriter(latest) => {
@@ -318,12 +321,14 @@ impl Record {
     /// The writes that a reader has seen and that may turn up again under another dot, newest first.
     pub(crate) fn writes(&self) -> Vec<u64> {
         let Self::Causal(set) = self else { return Vec::new() };
-        writes(&set.values().collect::<Vec<_>>())
+        write_ids(&set.values().collect::<Vec<_>>())
     }
 }
 
 impl Latest {
-    /// The later timestamp wins, and an expired value wins over its original. Only a broken clock causes another tie, which the values break so that all replicas agree.
+    /// The later timestamp wins, and an expired value wins over its original.
+    ///
+    /// Only a broken clock causes another tie, which the values break so that all replicas agree.
     fn outranks(&self, other: &Self) -> bool {
         let hash = |latest: &Self| latest.value.as_deref().map_or(0, xxh3_64);
         let by_value = || (hash(self), &self.value).cmp(&(hash(other), &other.value));

@@ -1,3 +1,5 @@
+//! How rosters merge, so that all nodes come to know each node by the same store.
+
 use quorate_core::{NodeId, StoreId};
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -196,16 +196,17 @@ impl Dependencies {
     }
 
     /// Records how widely a version, or a later one, is replicated. The version need not be tracked.
-    pub(crate) fn settle(&mut self, key: &Key, seen: &Seen, settled: Settled) {
-        let (hash, Some(version)) = (hash(key), VersionOf::of(seen)) else { return };
+    pub(crate) fn settle(&mut self, key: &Key, seen: &Seen, settled: Durability) {
+        let Some(version) = VersionOf::of(seen) else { return };
+        let hash = hash(key);
         let is_within = |entry: &Entry| entry.key == hash && entry.version.is_within(&version);
         match settled {
-            Settled::Somewhere => {}
-            Settled::Quorum => {
+            Durability::Somewhere => {}
+            Durability::Quorum => {
                 let entries = self.entries.iter_mut().filter(|entry| is_within(entry));
                 entries.for_each(|entry| entry.settled = true);
             }
-            Settled::Everywhere => self.entries.retain(|entry| !is_within(entry)),
+            Durability::Everywhere => self.entries.retain(|entry| !is_within(entry)),
         }
     }
 
@@ -266,17 +267,17 @@ impl Dependencies {
     }
 
     /// Records that a version of a key was just read or written.
-    pub(crate) fn add(&mut self, key: &Key, seen: &Seen, settled: Settled, when: u32) {
+    pub(crate) fn add(&mut self, key: &Key, seen: &Seen, settled: Durability, when: u32) {
         if let Seen::Stamp(stamp) = seen {
             self.latest = self.latest.max(stamp.hybrid);
         }
-        if settled == Settled::Everywhere {
+        if settled == Durability::Everywhere {
             // Each replica has this version or a newer one.
             return self.settle(key, seen, settled);
         }
         let Some(version) = VersionOf::of(seen) else { return };
         let key = hash(key);
-        self.insert(Entry { key, when, settled: settled == Settled::Quorum, version });
+        self.insert(Entry { key, when, settled: settled == Durability::Quorum, version });
         self.make_room(key, Source::Own);
     }
 
@@ -423,7 +424,7 @@ enum Source {
 
 /// How many replicas are known to hold a version.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Settled {
+pub(crate) enum Durability {
     /// Fewer than a quorum.
     Somewhere,
     /// A quorum.

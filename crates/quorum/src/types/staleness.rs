@@ -60,7 +60,7 @@ impl AnswerTimes {
         let r = usize::from(r);
         let w = usize::from(w);
         let least = self.reads.latest.len().min(self.writes.latest.len());
-        if least < SAMPLES_LEAST || r == 0 || w == 0 || r.max(w) > n {
+        if least < SAMPLES_MIN || r == 0 || w == 0 || r.max(w) > n {
             return None;
         }
         let after = after.as_micros() as f64;
@@ -69,7 +69,7 @@ impl AnswerTimes {
         let mut acked = vec![0.0; n];
         let mut asked = vec![(0.0, 0); n];
         let mut stale = 0_u32;
-        for _ in 0..ROUNDS {
+        for _ in 0..TRIALS {
             for owner in 0..n {
                 reached[owner] = self.writes.half(&mut rng);
                 acked[owner] = reached[owner] + self.writes.half(&mut rng);
@@ -85,7 +85,7 @@ impl AnswerTimes {
             asked.sort_by(|one, other| one.0.total_cmp(&other.0));
             stale += u32::from(asked[..r].iter().all(|(_, is_stale)| *is_stale == 1));
         }
-        Some(f64::from(stale) / f64::from(ROUNDS))
+        Some(f64::from(stale) / f64::from(TRIALS))
     }
 }
 
@@ -104,6 +104,6 @@ impl Samples {
     }
 }
 
-const SAMPLES_LEAST: usize = 50;
+const SAMPLES_MIN: usize = 50;
 const SAMPLES_MAX: usize = 512;
-const ROUNDS: u32 = 10_000;
+const TRIALS: u32 = 10_000;

@@ -1,4 +1,6 @@
-//! Counts acknowledgements.
+//! Quorum counting: decides whether the replicas that have answered meet a consistency level.
+//!
+//! A read sees a write only if their quorums intersect. Each rule here keeps a quorum from being smaller than it seems.
 
 use quorate_core::{NodeId, StoreId};
 
@@ -28,7 +30,7 @@ struct Part {
     /// The number of hosts required.
     hosts: usize,
     /// Whether any replicas share a host.
-    is_crowded: bool,
+    has_shared_hosts: bool,
     owners: Vec<Member>,
     /// Whether it concerns the new replicas of a change.
     is_next: bool,
@@ -36,7 +38,7 @@ struct Part {
 
 /// How far a demand is from being met.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Short {
+pub(crate) struct Shortfall {
     /// The number of replicas that count.
     pub(crate) have: usize,
     /// The number required.
@@ -46,6 +48,7 @@ pub(crate) struct Short {
 impl Tally {
     pub(crate) fn new(owners: &Owners, level: Level, local: Zone, epoch: Epoch, attempt: u32) -> Self {
         let mut parts = Vec::with_capacity(1);
+        // During a membership change there are two sets. A quorum of both intersects the quorums before and after the change.
         for (at, set) in owners.sets().enumerate() {
             let is_next = at > 0;
             if let Some(needed) = level.needed_of(set.len()) {
@@ -95,34 +98,38 @@ impl Tally {
 
     /// Counts what an earlier round of the same epoch has counted.
     pub(crate) fn carry(&mut self, node: NodeId, earlier: &Self) {
-        let known = earlier.acknowledged.iter().find(|(known, _)| *known == node);
-        if let Some((_, store)) = known.filter(|_| earlier.epoch == self.epoch) {
+        if earlier.epoch != self.epoch {
+            return;
+        }
+        if let Some((_, store)) = earlier.acknowledged.iter().find(|(known, _)| *known == node) {
             self.acknowledge(node, *store, self.epoch, self.attempt);
         }
     }
 
+    /// Whether the node has acknowledged.
     pub(crate) fn has(&self, node: NodeId) -> bool {
         self.acknowledged.iter().any(|(known, _)| *known == node)
     }
 
     pub(crate) fn is_met(&self) -> bool {
-        self.short(|node| self.has(node)).is_none()
+        self.shortfall(|node| self.has(node)).is_none()
     }
 
     /// How far the level is from being met by the nodes of which `counts` is true; `None` if it is met.
-    pub(crate) fn short(&self, counts: impl Fn(NodeId) -> bool) -> Option<Short> {
-        let shorts = self.parts.iter().filter_map(|part| part.short(&counts));
+    pub(crate) fn shortfall(&self, counts: impl Fn(NodeId) -> bool) -> Option<Shortfall> {
+        let shorts = self.parts.iter().filter_map(|part| part.shortfall(&counts));
         shorts.max_by_key(|short| short.needed - short.have)
     }
 
     /// The acknowledgements received and required, in the replica set that lacks the most.
-    pub(crate) fn standing(&self) -> Short {
-        self.short(|node| self.has(node)).unwrap_or_else(|| {
+    pub(crate) fn standing(&self) -> Shortfall {
+        self.shortfall(|node| self.has(node)).unwrap_or_else(|| {
             let needed = self.parts.iter().filter(|part| !part.is_next).map(|part| part.needed).sum();
-            Short { have: self.acknowledged.len(), needed }
+            Shortfall { have: self.acknowledged.len(), needed }
         })
     }
 
+    /// The number of nodes that have acknowledged.
     pub(crate) fn acknowledged(&self) -> usize {
         self.acknowledged.len()
     }
@@ -131,7 +138,10 @@ impl Tally {
     /// node or zone) cannot shrink a quorum. Levels that count by zone have no such factor.
     pub(crate) fn sized_for(mut self, view: &View, next_replicas: u8) -> Self {
         for part in &mut self.parts {
-            let members = view.next.as_ref().filter(|_| part.is_next).unwrap_or(&view.members);
+            let members = match &view.next {
+                Some(next) if part.is_next => next,
+                _ => &view.members,
+            };
             let replicas = members.len().min(if part.is_next { next_replicas } else { view.replicas }.into());
             if let Some(needed) =
                 self.level.and_then(|level| level.needed_of(replicas)).filter(|needed| *needed > part.needed)
@@ -146,18 +156,18 @@ impl Tally {
 impl Part {
     fn new(needed: usize, owners: Vec<Member>, is_next: bool) -> Self {
         let hosts = hosts(&owners, |_| true);
-        Self { needed, hosts: hosts.min(needed), is_crowded: hosts < owners.len(), owners, is_next }
+        Self { needed, hosts: hosts.min(needed), has_shared_hosts: hosts < owners.len(), owners, is_next }
     }
 
-    fn short(&self, counts: impl Fn(NodeId) -> bool) -> Option<Short> {
-        if self.is_crowded {
+    fn shortfall(&self, counts: impl Fn(NodeId) -> bool) -> Option<Shortfall> {
+        if self.has_shared_hosts {
             let on_hosts = hosts(&self.owners, &counts);
             if on_hosts < self.hosts {
-                return Some(Short { have: on_hosts, needed: self.needed });
+                return Some(Shortfall { have: on_hosts, needed: self.needed });
             }
         }
         let have = self.owners.iter().filter(|member| counts(member.node)).count();
-        (have < self.needed).then_some(Short { have, needed: self.needed })
+        (have < self.needed).then_some(Shortfall { have, needed: self.needed })
     }
 }
 
@@ -231,7 +241,7 @@ mod tests {
         let mut tally = tally(&Owners { current, next: None }, Level::ALL);
         tally.acknowledge(NodeId::new(1), store(1), EPOCH, 1);
         tally.acknowledge(NodeId::new(3), store(3), EPOCH, 1);
-        assert_eq!(tally.standing(), Short { have: 2, needed: 3 });
+        assert_eq!(tally.standing(), Shortfall { have: 2, needed: 3 });
         tally.acknowledge(NodeId::new(2), store(2), EPOCH, 1);
         assert!(tally.is_met());
     }
@@ -259,10 +269,10 @@ mod tests {
             tally.acknowledge(NodeId::new(node), store(node), EPOCH, 1);
         }
         assert!(!tally.is_met());
-        assert_eq!(tally.standing(), Short { have: 1, needed: 2 });
+        assert_eq!(tally.standing(), Shortfall { have: 1, needed: 2 });
         tally.acknowledge(NodeId::new(4), store(4), EPOCH, 1);
         assert!(tally.is_met());
         let local = Tally::new(&owners, Level::LOCAL_ONE, Zone::new(3), EPOCH, 1);
-        assert!(local.short(|_| true).is_some(), "a zone without owners meets nothing");
+        assert!(local.shortfall(|_| true).is_some(), "a zone without owners meets nothing");
     }
 }

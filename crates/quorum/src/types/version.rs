@@ -87,10 +87,10 @@ impl Ordinals {
 
     /// The next bound to reserve, once half of the reserved range is used.
     pub(crate) fn reserve_next(&mut self) -> Option<u64> {
-        if self.reserving.saturating_sub(self.last) > STRETCH / 2 {
+        if self.reserving.saturating_sub(self.last) > RESERVATION / 2 {
             return None;
         }
-        self.reserving = self.last.saturating_add(STRETCH);
+        self.reserving = self.last.saturating_add(RESERVATION);
         Some(self.reserving)
     }
 
@@ -105,6 +105,6 @@ impl Ordinals {
 }
 
 /// How many counters are reserved at a time.
-const STRETCH: u64 = 1 << 20;
+const RESERVATION: u64 = 1 << 20;
 /// The limit while the wall clock is unknown or far behind: two years of one write per nanosecond.
 const LIMIT_MIN: u64 = 1 << 56;

@@ -11,11 +11,14 @@ use crate::replication::context::Ctx;
 use crate::types::message::{Answer, Ask, Body, Reply};
 use crate::types::record::{Record, put_proposal};
 
+/// The records to send, which the replica reads a few at a time.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PushQueue {
+    /// The recipients and keys of the records that were not read yet.
     waiting: BTreeSet<(NodeId, Key)>,
     /// The number of records that the replica is reading.
     reading: usize,
+    /// When the rate limit allows the next record.
     send_at: Time,
     /// Paxos proposals that were sent and may be rejected, by request number.
     proposals: BTreeMap<u64, Key>,
@@ -48,7 +51,9 @@ impl PushQueue {
 
     /// The next record to read and pass to [`send`](Self::send).
     pub(crate) fn next(&mut self, now: Time) -> Option<(NodeId, Key)> {
-        self.deadline().filter(|at| *at <= now + TIMER_SLACK)?;
+        if self.deadline()? > now + TIMER_SLACK {
+            return None;
+        }
         self.reading += 1;
         self.waiting.pop_first()
     }

@@ -1,4 +1,9 @@
-//! One anti-entropy session. Work is split into short slices with pauses between them.
+//! One anti-entropy session: the comparison of one replica set's summaries on two nodes.
+//!
+//! The initiator sends questions and the responder answers, until the initiator has decoded the differences. The initiator then
+//! pushes the records that only it has, and requests those that only the responder has.
+//!
+//! Decoding can take long, and the node serves clients meanwhile. The work is therefore split into short turns with pauses between them.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -14,15 +19,18 @@ use crate::replication::context::Ctx;
 use crate::types::io::Event;
 use crate::types::message::{Body, Message, Say};
 
+/// A session in which this node is the initiator.
 #[derive(Clone, Debug)]
 pub(super) struct Outgoing {
     peer: NodeId,
     set: Vec<NodeId>,
     session: u64,
     initiator: Initiator,
+    /// When to abandon the session, if the peer stays silent.
     pub(super) until: Time,
 }
 
+/// An initiator's message.
 #[derive(Clone, Debug)]
 pub(super) struct Question {
     session: u64,
@@ -31,6 +39,7 @@ pub(super) struct Question {
     bytes: Bytes,
 }
 
+/// A session in which this node is the responder.
 #[derive(Clone, Debug)]
 pub(super) struct Incoming {
     session: u64,
@@ -46,13 +55,13 @@ pub(super) struct Work {
     pub(super) steps: Steps,
     /// When the budget was renewed.
     pub(super) since: Time,
-    owed: VecDeque<Owed>,
-    lacking: Option<Lacking>,
+    to_send: VecDeque<ToSend>,
+    to_request: Option<ToRequest>,
 }
 
 /// Records that a peer lacks.
 #[derive(Clone, Debug)]
-struct Owed {
+struct ToSend {
     to: NodeId,
     set: Vec<NodeId>,
     symbols: VecDeque<Symbol>,
@@ -60,7 +69,7 @@ struct Owed {
 
 /// Records still to be requested from a peer.
 #[derive(Clone, Debug)]
-struct Lacking {
+struct ToRequest {
     peer: NodeId,
     set: Vec<NodeId>,
     session: u64,
@@ -69,13 +78,13 @@ struct Lacking {
 
 impl Default for Work {
     fn default() -> Self {
-        Self { steps: Steps::new(STEPS_MAX), since: Time::ZERO, owed: VecDeque::new(), lacking: None }
+        Self { steps: Steps::new(STEPS_MAX), since: Time::ZERO, to_send: VecDeque::new(), to_request: None }
     }
 }
 
 impl Work {
     pub(super) fn is_done(&self) -> bool {
-        self.owed.is_empty() && self.lacking.is_none()
+        self.to_send.is_empty() && self.to_request.is_none()
     }
 }
 
@@ -84,8 +93,8 @@ impl AntiEntropy {
     pub(super) fn work_deadline(&self) -> Option<Time> {
         let is_busy = self.outgoing.as_ref().is_some_and(|outgoing| outgoing.initiator.is_busy())
             || self.incoming.values().any(|incoming| incoming.responder.is_busy())
-            || self.work.lacking.is_some()
-            || (!self.work.owed.is_empty() && self.push.has_room());
+            || self.work.to_request.is_some()
+            || (!self.work.to_send.is_empty() && self.push.has_room());
         is_busy.then(|| self.work.since + PAUSE)
     }
 
@@ -97,12 +106,14 @@ impl AntiEntropy {
         let incoming = self.incoming.iter();
         let busy: Vec<NodeId> =
             incoming.filter(|(_, incoming)| incoming.responder.is_busy()).map(|(peer, _)| *peer).collect();
-        busy.into_iter().for_each(|peer| self.answer_peer(cx, peer));
+        for peer in busy {
+            self.answer_peer(cx, peer);
+        }
         if self.outgoing.as_ref().is_some_and(|outgoing| outgoing.initiator.is_busy()) {
             self.step_initiator(cx, |initiator, summary, steps| initiator.go_on(summary, steps));
         }
-        self.ask_for_lacking(cx);
-        self.send_owed();
+        self.request_records(cx);
+        self.fill_push_queue();
     }
 
     /// Inputs of the same instant share one budget.
@@ -120,7 +131,7 @@ impl AntiEntropy {
         let (initiator, bytes) = Initiator::start(summary);
         self.sessions += 1;
         let session = self.sessions;
-        let until = cx.now + patience(cx);
+        let until = cx.now + session_timeout(cx);
         self.outgoing = Some(Outgoing { peer, set: set.clone(), session, initiator, until });
         send(cx, peer, session, set, Say::Question, bytes);
     }
@@ -128,13 +139,14 @@ impl AntiEntropy {
     /// Handles a [`Body::Compare`].
     pub(crate) fn receive(&mut self, cx: &mut Ctx, from: NodeId, message: Message) {
         let Body::Compare { session, set, say, bytes } = message.body else { return };
+        // In different epochs, two nodes may assign keys to different replica sets.
         if !cx.accepts_epoch(from, message.epoch) || !self.can_compare(cx) {
             return;
         }
         match say {
             Say::Answer => {
                 let outgoing = self.outgoing.as_ref();
-                if outgoing.is_some_and(|outgoing| (outgoing.peer, outgoing.session) == (from, session)) {
+                if outgoing.is_some_and(|outgoing| outgoing.peer == from && outgoing.session == session) {
                     self.renew_steps(cx);
                     self.step_initiator(cx, |initiator, summary, steps| {
                         initiator.handle(summary, &bytes, steps)
@@ -162,6 +174,7 @@ impl AntiEntropy {
         }
     }
 
+    /// Answers an initiator's question, or its final request for records.
     pub(super) fn question_received(&mut self, cx: &mut Ctx, from: NodeId, asked: Question) {
         let Question { session, set, say, bytes } = asked;
         let incoming = self.incoming.get(&from).filter(|incoming| incoming.session == session);
@@ -184,8 +197,8 @@ impl AntiEntropy {
                 return cx.refuse(from, "malformed anti-entropy record request");
             };
             self.work.steps.take(Steps::ITEM * symbols.len());
-            self.owe(from, set, symbols);
-            return self.send_owed();
+            self.queue_to_send(from, set, symbols);
+            return self.fill_push_queue();
         }
         incoming.is_over = false;
         if incoming.responder.handle(summary, &bytes).is_err() {
@@ -204,6 +217,7 @@ impl AntiEntropy {
         }
     }
 
+    /// Lets the initiator work within this turn's budget, and acts on the result.
     fn step_initiator(
         &mut self,
         cx: &mut Ctx,
@@ -211,7 +225,7 @@ impl AntiEntropy {
     ) {
         let Some(outgoing) = &mut self.outgoing else { return };
         let Some(summary) = self.summaries.get(&outgoing.set) else { return };
-        outgoing.until = cx.now + patience(cx);
+        outgoing.until = cx.now + session_timeout(cx);
         match work(&mut outgoing.initiator, summary, &mut self.work.steps) {
             Ok(Step::Wait) => {}
             Ok(Step::Send(bytes)) => {
@@ -239,63 +253,66 @@ impl AntiEntropy {
             // The peer has found the same differences concurrently, and requests what it lacks.
             return;
         }
-        self.owe(peer, set.clone(), std::mem::take(&mut found.ours));
-        self.work.lacking = Some(Lacking { peer, set, session, found });
+        self.queue_to_send(peer, set.clone(), std::mem::take(&mut found.ours));
+        self.work.to_request = Some(ToRequest { peer, set, session, found });
         // There may be more differences, so compare again soon.
-        self.next = self.next.min(cx.now + patience(cx));
-        self.ask_for_lacking(cx);
-        self.send_owed();
+        self.next = self.next.min(cx.now + session_timeout(cx));
+        self.request_records(cx);
+        self.fill_push_queue();
     }
 
     /// Requests the records that only the peer has. Each request is charged with the work that it causes there.
-    fn ask_for_lacking(&mut self, cx: &mut Ctx) {
+    fn request_records(&mut self, cx: &mut Ctx) {
         while self.work.steps.are_left() {
-            let Some(Lacking { peer, set, session, found }) = &mut self.work.lacking else {
+            let Some(ToRequest { peer, set, session, found }) = &mut self.work.to_request else {
                 return;
             };
             let before = found.theirs.len();
-            let Some(request) = found.next_request() else { return self.work.lacking = None };
+            let Some(request) = found.next_request() else {
+                self.work.to_request = None;
+                return;
+            };
             self.work.steps.take(Steps::ITEM * (before - found.theirs.len()));
             send(cx, *peer, *session, set.clone(), Say::Request, request);
         }
     }
 
     fn is_sending_to(&self, peer: NodeId) -> bool {
-        self.push.is_busy_with(peer) || self.work.owed.iter().any(|owed| owed.to == peer)
+        self.push.is_busy_with(peer) || self.work.to_send.iter().any(|to_send| to_send.to == peer)
     }
 
     /// Queues the records of these items for a peer.
-    fn owe(&mut self, to: NodeId, set: Vec<NodeId>, symbols: Vec<Symbol>) {
+    fn queue_to_send(&mut self, to: NodeId, set: Vec<NodeId>, symbols: Vec<Symbol>) {
         let Some(summary) = self.summaries.get(&set) else { return };
-        let owed = &mut self.work.owed;
-        match owed.iter_mut().find(|owed| owed.to == to && owed.set == set) {
+        let to_send = &mut self.work.to_send;
+        match to_send.iter_mut().find(|to_send| to_send.to == to && to_send.set == set) {
             // A peer that requests more records than exist is repeating itself.
-            Some(owed) if owed.symbols.len() >= summary.len() => {}
-            Some(owed) => owed.symbols.extend(symbols),
+            Some(to_send) if to_send.symbols.len() >= summary.len() => {}
+            Some(to_send) => to_send.symbols.extend(symbols),
             None if symbols.is_empty() => {}
-            None => owed.push_back(Owed { to, set, symbols: symbols.into() }),
+            None => to_send.push_back(ToSend { to, set, symbols: symbols.into() }),
         }
     }
 
-    /// Moves owed records to the push queue.
-    fn send_owed(&mut self) {
+    /// Moves the records that peers lack to the push queue, as far as it has room.
+    fn fill_push_queue(&mut self) {
         while self.push.has_room() && self.work.steps.are_left() {
-            let Some(owed) = self.work.owed.front_mut() else { return };
+            let Some(to_send) = self.work.to_send.front_mut() else { return };
             self.work.steps.take(Steps::ITEM);
-            let summary = self.summaries.get(&owed.set);
-            let symbol = owed.symbols.pop_front();
+            let summary = self.summaries.get(&to_send.set);
+            let symbol = to_send.symbols.pop_front();
             if let Some(key) = symbol.zip(summary).and_then(|(symbol, summary)| summary.get(symbol)) {
-                self.push.add(owed.to, key.clone());
+                self.push.add(to_send.to, key.clone());
             }
-            if owed.symbols.is_empty() {
-                self.work.owed.pop_front();
+            if to_send.symbols.is_empty() {
+                self.work.to_send.pop_front();
             }
         }
     }
 }
 
-fn patience(cx: &Ctx) -> Duration {
-    cx.config.resend_after.saturating_mul(PATIENCE)
+fn session_timeout(cx: &Ctx) -> Duration {
+    cx.config.resend_after.saturating_mul(TIMEOUT_INTERVALS)
 }
 
 fn send(cx: &mut Ctx, to: NodeId, session: u64, set: Vec<NodeId>, say: Say, bytes: Vec<u8>) {
@@ -303,7 +320,7 @@ fn send(cx: &mut Ctx, to: NodeId, session: u64, set: Vec<NodeId>, say: Say, byte
 }
 
 /// How many resend intervals a peer may be silent before a session is abandoned.
-const PATIENCE: u32 = 10;
+const TIMEOUT_INTERVALS: u32 = 10;
 /// The work budget of a turn: about a millisecond.
 pub(super) const STEPS_MAX: usize = 40_000;
 /// The pause between turns.

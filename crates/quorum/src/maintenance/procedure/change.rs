@@ -11,6 +11,11 @@ use crate::types::procedure::{MemberChange, Phase, ProcedureError};
 use crate::types::view::{Member, Plan, PlannedView, View};
 
 impl Run {
+    /// Compares the current view with the change's goal, and takes the next step:
+    ///
+    /// 1. Once the nodes of the new view answer, propose the joint view. Another change in progress ends first, or is amended.
+    /// 2. Wait until the new members have caught up, and the members have agreed on the view that completes the change.
+    /// 3. Wait until the removed nodes have handed over their records and hints.
     pub(super) fn change(
         &mut self,
         cx: &mut Ctx,
@@ -22,7 +27,7 @@ impl Run {
             // A node that has missed a view may not know the newest member, so the others get some time to tell it.
             let unconfirmed = self.unconfirmed(cx);
             if unconfirmed.is_empty()
-                || cx.now.since(self.started) >= cx.config.resend_after.saturating_mul(DEAD)
+                || cx.now.since(self.started) >= cx.config.resend_after.saturating_mul(DEAD_INTERVALS)
             {
                 return Err(ProcedureError::UnknownNode { node, members: cx.view.nodes() });
             }
@@ -119,7 +124,7 @@ impl Run {
             change.leaving().filter(|node| self.reports.get(node).is_none_or(|it| !it.is_drained));
         let (lost, mut undrained): (Vec<_>, Vec<_>) =
             undrained.partition(|node| change.lost.contains(node) && !self.heard.contains_key(node));
-        let silent = self.silent(cx, undrained.iter().copied(), DEAD);
+        let silent = self.silent(cx, undrained.iter().copied(), DEAD_INTERVALS);
         undrained.retain(|node| !silent.contains(node));
         if !unconfirmed.is_empty() {
             Step::Wait(Phase::Connecting, unconfirmed)
@@ -159,4 +164,4 @@ fn nodes(members: &[Member]) -> Vec<NodeId> {
 }
 
 /// For how many resend intervals a removed node must be silent to count as dead.
-const DEAD: u32 = 50;
+const DEAD_INTERVALS: u32 = 50;

@@ -30,10 +30,10 @@ impl Checkpoint {
 
     /// The position reached at a source, unless the epoch or the keyspaces have changed.
     pub(super) fn cursor(&self, cx: &Ctx, node: NodeId) -> Option<Cursor> {
-        self.sources
-            .get(&node)
-            .filter(|_| self.epoch == cx.epoch && self.keyspaces == hash(&cx.config))
-            .cloned()
+        if self.epoch != cx.epoch || self.keyspaces != hash(&cx.config) {
+            return None;
+        }
+        self.sources.get(&node).cloned()
     }
 
     pub(crate) fn encode(&self) -> Bytes {

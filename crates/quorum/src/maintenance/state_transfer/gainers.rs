@@ -9,7 +9,7 @@ use quorate_storage::{Key, KeyspaceId};
 
 use crate::types::view::{Member, Owners};
 
-/// It is valid for one view.
+/// What the pages and writes of the current view have shown.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Gainers {
     nodes: BTreeSet<NodeId>,

@@ -9,41 +9,49 @@ use quorate_storage::internal::wire::Reader;
 
 use crate::replication::context::Ctx;
 use crate::types::envelope::control::Report;
-use crate::types::io::STATE_LOST;
+use crate::types::io::{Event, STATE_LOST};
 use crate::types::wire::{put_key, put_list, read_key};
 
 /// The view epoch of the last state transfer that found any, and some of its keys.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Lost(u64, BTreeSet<Key>);
+pub(crate) struct Lost {
+    epoch: u64,
+    keys: BTreeSet<Key>,
+}
 
 impl Lost {
     pub(super) fn add(&mut self, cx: &mut Ctx, keys: Vec<Key>) {
         if keys.is_empty() {
             return;
         }
-        if std::mem::replace(&mut self.0, cx.view.epoch) != cx.view.epoch {
-            self.1.clear();
+        if std::mem::replace(&mut self.epoch, cx.view.epoch) != cx.view.epoch {
+            self.keys.clear();
         }
-        let room = Report::KEYS_MAX.saturating_sub(self.1.len());
-        self.1.extend(keys.iter().take(room).cloned());
+        let room = Report::KEYS_MAX.saturating_sub(self.keys.len());
+        self.keys.extend(keys.iter().take(room).cloned());
         cx.outbox.write_state(STATE_LOST, &self.encode());
-        keys.into_iter().for_each(|key| cx.event(crate::types::io::Event::Lost { key }));
+        for key in keys {
+            cx.event(Event::Lost { key });
+        }
     }
 
-    /// Those of the current view, and of the change that has led to it.
+    /// The lost keys of the current view, and of the change that has led to it.
     pub(crate) fn recent(&self, cx: &Ctx) -> Vec<Key> {
-        self.1.iter().filter(|_| self.0.saturating_add(1) >= cx.view.epoch).cloned().collect()
+        if self.epoch.saturating_add(1) < cx.view.epoch {
+            return Vec::new();
+        }
+        self.keys.iter().cloned().collect()
     }
 
     fn encode(&self) -> BytesMut {
         let mut out = BytesMut::new();
-        out.put_u64_le(self.0);
-        put_list(&mut out, &self.1, put_key);
+        out.put_u64_le(self.epoch);
+        put_list(&mut out, &self.keys, put_key);
         out
     }
 
     pub(crate) fn decode(reader: &mut Reader) -> Result<Self, WireError> {
-        Ok(Self(reader.u64()?, reader.list(read_key)?))
+        Ok(Self { epoch: reader.u64()?, keys: reader.list(read_key)? })
     }
 }
 
@@ -57,7 +65,7 @@ mod tests {
     proptest! {
         #[test]
         fn an_entry_decodes_unless_it_is_truncated(epoch: u64, keys: Vec<(u32, Vec<u8>)>, cut: prop::sample::Index) {
-            let lost = Lost(epoch, keys.into_iter().map(|(id, bytes)| Key::new(KeyspaceId::new(id), bytes)).collect());
+            let lost = Lost { epoch, keys: keys.into_iter().map(|(id, bytes)| Key::new(KeyspaceId::new(id), bytes)).collect() };
             let bytes = lost.encode().freeze();
             prop_assert!(Lost::decode(&mut Reader::new(bytes.slice(..cut.index(bytes.len())))).is_err());
             prop_assert_eq!(Lost::decode(&mut Reader::new(bytes)), Ok(lost));

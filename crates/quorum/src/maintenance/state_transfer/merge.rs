@@ -54,7 +54,7 @@ impl StateTransfer {
     pub(super) fn start_merge(&mut self, cx: &Ctx) {
         let Merges { wanted, returned, running, refresh_at, .. } = &mut self.merges;
         let is_due = !wanted.is_empty() || !returned.is_empty() || refresh_at.is_some_and(|at| at <= cx.now);
-        if !is_due || self.active.is_some() || !(cx.standing.is_full || caught_up(cx) >= cx.view.epoch) {
+        if !is_due || self.active.is_some() || !(cx.standing.is_caught_up || caught_up(cx) >= cx.view.epoch) {
             return;
         }
         if returned.is_empty() {
@@ -78,7 +78,7 @@ impl StateTransfer {
             return transfer.pull(cx, peers, silent);
         }
         // A merge that is dropped decides nothing.
-        if transfer.unfinished().next().is_none() && !transfer.conclude(cx, peers, &mut self.lost) {
+        if transfer.unfinished().next().is_none() && !transfer.resolve_set_aside(cx, peers, &mut self.lost) {
             return;
         }
         peers.forget_forsaken(cx, |_, node| transfer.sources.get(&node).is_some_and(Cursor::is_done));

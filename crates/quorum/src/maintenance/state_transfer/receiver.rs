@@ -10,7 +10,7 @@ use quorate_storage::io::Urgency;
 use super::lost::Lost;
 use super::set_aside::{SetAside, are_all_new_replicas, copy};
 use super::{Mode, register};
-use crate::replication::context::{Asker, Ctx};
+use crate::replication::context::{Asker, Ctx, Role};
 use crate::replication::peers::Peers;
 use crate::replication::replica::Job;
 use crate::types::envelope::exchange::{Page, Pull, Scope};
@@ -62,8 +62,14 @@ impl Cursor {
 
     /// The first key of the next page.
     fn position(&self, cx: &Ctx) -> Option<Key> {
-        let keyspace = || cx.config.keyspaces.keys().nth(self.keyspace).filter(|_| !self.is_at_end);
-        self.lacking.first().cloned().or_else(|| Some(Key::new(*keyspace()?, self.from.clone())))
+        if let Some(key) = self.lacking.first() {
+            return Some(key.clone());
+        }
+        if self.is_at_end {
+            return None;
+        }
+        let keyspace = cx.config.keyspaces.keys().nth(self.keyspace)?;
+        Some(Key::new(*keyspace, self.from.clone()))
     }
 
     /// Whether this source has listed the keys with which the other's next page begins.
@@ -71,7 +77,7 @@ impl Cursor {
         self.is_at_end || (self.keyspace, &self.from) > (other.keyspace, &other.from)
     }
 
-    /// The lacking keys that one pull asks for, which the last of them ends.
+    /// The lacking keys that one pull asks for: the first ones, of one keyspace and up to [`BATCH_BYTES`].
     fn batch(&self) -> impl Iterator<Item = &Key> {
         let keyspace = self.lacking.first().map(|first| first.keyspace);
         let mut bytes = 0;
@@ -81,6 +87,7 @@ impl Cursor {
         })
     }
 
+    /// Moves past a received page. `next` is the first key after it; `None` at the end of the keyspace.
     fn advance(&mut self, cx: &Ctx, next: Option<Bytes>) {
         if self.lacking.is_empty() {
             self.keyspace += usize::from(next.is_none());
@@ -89,7 +96,9 @@ impl Cursor {
         } else {
             let is_covered = |key: &&Key| next.as_ref().is_none_or(|next| key.bytes < next);
             let covered = self.batch().take_while(is_covered).count();
-            (0..covered).for_each(|_| _ = self.lacking.pop_first());
+            for _ in 0..covered {
+                self.lacking.pop_first();
+            }
         }
     }
 }
@@ -124,10 +133,12 @@ impl Transfer {
     }
 
     /// Decides the records that were set aside. Returns `false` if some of them must first be fetched or stored.
-    pub(super) fn conclude(&mut self, cx: &mut Ctx, peers: &Peers, lost: &mut Lost) -> bool {
+    pub(super) fn resolve_set_aside(&mut self, cx: &mut Ctx, peers: &Peers, lost: &mut Lost) -> bool {
         let trusted = self.set_aside.trust(cx, answers(cx, peers, &self.sources));
         if !trusted.is_empty() {
-            trusted.into_iter().for_each(|(source, key)| self.lacks(source, &key));
+            for (source, key) in trusted {
+                self.lacks(source, &key);
+            }
             return false;
         }
         for (key, record) in self.set_aside.take_replacements(cx) {
@@ -160,7 +171,7 @@ impl Transfer {
             Scope::Legacy
         } else if cursor.lacking.is_empty() {
             let holders = self.sources.iter().filter(|(_, it)| it.is_ahead_of(cursor)).map(|(node, _)| *node);
-            let holders = holders.chain(cx.standing.is_full.then_some(cx.config.node)).collect();
+            let holders = holders.chain(cx.standing.is_caught_up.then_some(cx.config.node)).collect();
             // After an accepted loss, a replica that stays may be among the few that lack a write.
             let is_whole = cx.forsaken_for(cx.config.node).is_empty()
                 && !self.sources.keys().any(|node| peers.is_forsaken(*node));
@@ -180,9 +191,13 @@ impl Transfer {
         self.pull_at = cx.now + cx.config.resend_after.saturating_mul(PULL_TIMEOUT);
     }
 
+    /// Takes the page that a source's cursor expects, and gives its records and digests to the replica.
     pub(super) fn accept_page(&mut self, cx: &mut Ctx, source: NodeId, page: Page) {
         let Page { fill, from, records, digests, damaged, next } = page;
-        let Some(cursor) = self.sources.get_mut(&source).filter(|_| fill == self.id) else { return };
+        if fill != self.id {
+            return;
+        }
+        let Some(cursor) = self.sources.get_mut(&source) else { return };
         // A copy of the page that showed the lacking keys does not bring their records.
         let is_expected =
             cursor.position(cx).as_ref() == Some(&from) && (cursor.lacking.is_empty() || digests.is_empty());
@@ -191,7 +206,7 @@ impl Transfer {
         }
         let key = |bytes: &Bytes| Key::new(from.keyspace, bytes.clone());
         let mut keys = records.iter().map(|(key, _)| key).chain(digests.iter().map(|(key, _)| key));
-        if !keys.all(|bytes| cx.owns(&key(bytes)).0) {
+        if !keys.all(|bytes| cx.role(&key(bytes)) != Role::Outsider) {
             return cx
                 .refuse(source, "state transfer is blocked: the sender has a different `Config::strategy`");
         }
@@ -223,7 +238,9 @@ impl Transfer {
 
     /// This node's record differs from a source's.
     pub(super) fn lacks(&mut self, source: NodeId, key: &Key) {
-        self.sources.entry(source).and_modify(|cursor| _ = cursor.lacking.insert(copy(key)));
+        if let Some(cursor) = self.sources.get_mut(&source) {
+            cursor.lacking.insert(copy(key));
+        }
     }
 
     /// A received record was not stored, because this node's own is corrupt.
@@ -249,7 +266,7 @@ fn answers<'a>(
     sources: &'a BTreeMap<NodeId, Cursor>,
 ) -> impl Fn(NodeId) -> bool + use<'a> {
     let forsaken = cx.forsaken_for(cx.config.node);
-    let full = cx.standing.is_full.then_some(cx.config.node);
+    let full = cx.standing.is_caught_up.then_some(cx.config.node);
     move |node| {
         let is_done = sources.get(&node).is_some_and(Cursor::is_done);
         full == Some(node) || (is_done && !forsaken.contains(&node) && !peers.is_forsaken(node))

@@ -20,8 +20,16 @@ pub(super) struct SetAside {
     confirmed: Vec<(NodeId, Key)>,
     disputed: BTreeSet<Key>,
     damaged: BTreeMap<Key, Damage>,
-    /// Of the damaged keys that did not fit: the nodes with a corrupt copy, and some of the keys.
-    overflow: (BTreeSet<NodeId>, BTreeSet<Key>),
+    overflow: Overflow,
+}
+
+/// The damaged keys for which there was no room.
+#[derive(Clone, Debug, Default)]
+struct Overflow {
+    /// The nodes with a corrupt copy of any of the keys.
+    nodes: BTreeSet<NodeId>,
+    /// Some of the keys.
+    keys: BTreeSet<Key>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -45,7 +53,9 @@ impl SetAside {
             return false;
         }
         if let Some(source) = self.doubted.get_mut(key) {
-            self.confirmed.extend(source.take_if(|source| *source != from).map(|first| (first, copy(key))));
+            if let Some(first) = source.take_if(|source| *source != from) {
+                self.confirmed.push((first, copy(key)));
+            }
             return source.is_some();
         }
         let is_doubted = self.doubted.len() < cx.cap(DOUBTED_MAX) && cx.owners(key).current.len() > 1;
@@ -61,7 +71,8 @@ impl SetAside {
     pub(super) fn trust(&mut self, cx: &Ctx, has_answered: impl Fn(NodeId) -> bool) -> Vec<(NodeId, Key)> {
         let mut trusted = std::mem::take(&mut self.confirmed);
         for (key, source) in &mut self.doubted {
-            let (Some(holder), owners) = (*source, cx.owners(key)) else { continue };
+            let Some(holder) = *source else { continue };
+            let owners = cx.owners(key);
             let is_damaged = |node| self.damaged.get(key).is_some_and(|damage| damage.nodes.contains(&node));
             let lacks = |member: &&Member| {
                 member.node != holder && has_answered(member.node) && !is_damaged(member.node)
@@ -70,7 +81,7 @@ impl SetAside {
             let half = owners.current.len().div_ceil(2);
             let is_disproved = lacking >= half;
             let stays = owners.sets().all(|set| set.iter().any(|member| member.node == holder));
-            let is_emptied = !cx.standing.is_full && owners.has_current(cx.config.node);
+            let is_emptied = !cx.standing.is_caught_up && owners.has_current(cx.config.node);
             let is_outvoted = is_emptied && stays && lacking > 0 && lacking + 1 >= half;
             // Either the record will be deleted, or it may replace a write that the other replicas acknowledged.
             if (is_disproved && !stays) || (!is_disproved && lacking > 0) {
@@ -98,9 +109,11 @@ impl SetAside {
     /// `false` if there is no room.
     pub(super) fn damage(&mut self, cx: &Ctx, key: &Key, node: NodeId, refused: Option<&Bytes>) -> bool {
         if self.damaged.len() >= cx.cap(DAMAGED_MAX) && !self.damaged.contains_key(key) {
-            let (nodes, keys) = &mut self.overflow;
+            let Overflow { nodes, keys } = &mut self.overflow;
             nodes.insert(node);
-            keys.extend((keys.len() < Report::KEYS_MAX).then(|| copy(key)));
+            if keys.len() < Report::KEYS_MAX {
+                keys.insert(copy(key));
+            }
             return false;
         }
         let damage = self.damaged.entry(copy(key)).or_default();
@@ -123,13 +136,16 @@ impl SetAside {
                 |member: &&Member| damage.nodes.contains(&member.node) || !has_answered(member.node);
             current.iter().filter(is_unknown).count() > current.len() / 2
         };
-        let unlisted = self.overflow.1.iter().filter(|_| self.is_overflow_at_risk(cx, &has_answered));
-        self.damaged.iter().filter(is_at_risk).map(|(key, _)| key).chain(unlisted).cloned().collect()
+        let mut keys: Vec<Key> = self.damaged.iter().filter(is_at_risk).map(|(key, _)| key.clone()).collect();
+        if self.is_overflow_at_risk(cx, &has_answered) {
+            keys.extend(self.overflow.keys.iter().cloned());
+        }
+        keys
     }
 
     /// Assumes that any members can share a key.
     fn is_overflow_at_risk(&self, cx: &Ctx, has_answered: impl Fn(NodeId) -> bool) -> bool {
-        let corrupt = &self.overflow.0;
+        let corrupt = &self.overflow.nodes;
         let members = &cx.view.members;
         let unknown =
             members.iter().filter(|it| corrupt.contains(&it.node) || !has_answered(it.node)).count();

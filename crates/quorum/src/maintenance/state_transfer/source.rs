@@ -52,7 +52,8 @@ struct KeyspaceCheck {
 impl TransferSource {
     /// Forgets what depends on the placement of keys. The receivers repeat their pulls.
     pub(crate) fn view_changed(&mut self) {
-        (self.reading, self.gainers) = Default::default();
+        self.reading.clear();
+        self.gainers = Gainers::default();
     }
 
     pub(crate) fn written(&mut self, cx: &Ctx, key: &Key) {
@@ -61,6 +62,7 @@ impl TransferSource {
         }
     }
 
+    /// Starts to read the page that a receiver pulls. A pull that cannot be served yet is dropped, and the receiver repeats it.
     pub(crate) fn requested(
         &mut self,
         cx: &mut Ctx,
@@ -79,7 +81,7 @@ impl TransferSource {
             return cx.refuse(to, MISMATCH);
         }
         // The receiver would take an incomplete copy for a complete one, unless it has accepted that loss.
-        let is_usable = cx.standing.is_full || takes_incomplete(cx, peers, to);
+        let is_usable = cx.standing.is_caught_up || takes_incomplete(cx, peers, to);
         let may_serve = is_usable && cx.is_member() && !peers.must_keep(cx, to);
         if may_serve && self.check_keyspaces(cx, to, &pull) && self.reading.len() < PAGES_MAX {
             let (id, sequence) =
@@ -88,12 +90,13 @@ impl TransferSource {
         }
     }
 
+    /// Sends the receiver its part of a page that the storage has returned.
     pub(crate) fn scanned(&mut self, cx: &mut Ctx, repair: &mut RecordRepair, id: ScanId, scanned: Scanned) {
         let reading = self.reading.remove(&id).filter(|reading| reading.epoch == cx.epoch);
         let Some(Reading { to, pull: Pull { fill, from, scope, .. }, sequence, .. }) = reading else {
             return;
         };
-        let next = scanned.records.last().filter(|_| !scanned.ended).map(|(last, _)| after(last));
+        let next = if scanned.ended { None } else { scanned.records.last().map(|(last, _)| after(last)) };
         let mut records = Vec::new();
         let mut digests = Vec::new();
         let mut damaged = Vec::new();
@@ -106,12 +109,14 @@ impl TransferSource {
                 Scope::Range { is_change, holders } => (!is_change || gains(&owners, to), &holders[..]),
                 Scope::Keys(keys) => (keys.binary_search(&key.bytes).is_ok(), &[][..]),
             };
-            let record = (is_wanted && owners.has(to)).then(|| Stored::decode((&key).into(), bytes).record);
-            // The other replicas have refused a record with a void timestamp, or they send it. A sole replica must.
-            let Some(record) = record.filter(|record| !cx.is_void(record) || owners.current.len() == 1)
-            else {
+            if !is_wanted || !owners.has(to) {
                 continue;
-            };
+            }
+            let record = Stored::decode((&key).into(), bytes).record;
+            // The other replicas have refused a record with a void timestamp, or they send it. A sole replica must.
+            if cx.is_void(&record) && owners.current.len() != 1 {
+                continue;
+            }
             match Record::check(&record) {
                 Ok(manner) if owners.current.iter().any(|owner| holders.contains(&owner.node)) => {
                     digests.push((key.bytes, copy_digest(&record, manner)));
@@ -129,7 +134,8 @@ impl TransferSource {
         }
         self.gainers.covered(&from, next.as_ref());
         let is_change = matches!(scope, Scope::Range { is_change: true, .. });
-        let next = next.filter(|_| !is_change || self.gainers.may_gain(to, from.keyspace));
+        // If an earlier pass has shown that the receiver gains no key here, the keyspace ends with this page.
+        let next = if is_change && !self.gainers.may_gain(to, from.keyspace) { None } else { next };
         // The scan sees writes that are not durable yet. After a crash, this node would reuse their dots.
         if scope == Scope::Legacy {
             let page = Body::Pulled { fill, keyspace: from.keyspace, from: from.bytes, records, next };

@@ -61,13 +61,17 @@ impl Handover {
             self.records.clear();
         }
         let pause = cx.config.resend_after.saturating_mul(2 << self.resends.min(DOUBLINGS_MAX));
-        (self.resend_at, self.resends) = (cx.now + pause.min(PAUSE_MAX), self.resends + 1);
+        self.resend_at = cx.now + pause.min(PAUSE_MAX);
+        self.resends += 1;
         let mut expired = Vec::new();
         let mut offers = BTreeMap::<NodeId, Vec<_>>::new();
         self.records.retain(|number, Leftover { key, stored, confirmed }| {
-            let Some(manner) = cx.manner_of(key.keyspace).filter(|_| is_recent(cx, key, stored)) else {
-                expired.push(key.clone());
-                return false;
+            let manner = match cx.manner_of(key.keyspace) {
+                Some(manner) if is_recent(cx, key, stored) => manner,
+                _ => {
+                    expired.push(key.clone());
+                    return false;
+                }
             };
             // Joining replicas may have finished their state transfer. They need not confirm, because they may be down.
             let owners = cx.owners(key);
@@ -95,15 +99,19 @@ impl Handover {
         number: u64,
         lacking: Vec<Key>,
     ) -> Vec<Key> {
+        if number != self.number {
+            return Vec::new();
+        }
         let lacking = BTreeSet::from_iter(lacking);
         let mut held = Vec::new();
-        for (request, Leftover { key, stored, .. }) in self.records.iter().filter(|_| number == self.number) {
-            match cx.manner_of(key.keyspace).filter(|_| lacking.contains(key)) {
-                Some(manner) => {
+        for (request, Leftover { key, stored, .. }) in &self.records {
+            match cx.manner_of(key.keyspace) {
+                Some(manner) if lacking.contains(key) => {
                     let ask = Ask::Write { record: stored.record.clone() };
                     cx.send_bulk_request(from, cx.call(*request, 0), key, manner, ask);
                 }
-                None => held.extend(cx.owners(key).has_current(from).then_some(*request)),
+                _ if cx.owners(key).has_current(from) => held.push(*request),
+                _ => {}
             }
         }
         held.into_iter().filter_map(|request| self.confirm(cx, from, request)).collect()
@@ -134,7 +142,10 @@ impl Handover {
         }
         let current = cx.owners(key).current;
         let holders = current.iter().filter(|owner| confirmed.contains(&owner.node)).count();
-        (holders > current.len() / 2).then(|| self.records.remove(&request))?.map(|leftover| leftover.key)
+        if holders <= current.len() / 2 {
+            return None;
+        }
+        self.records.remove(&request).map(|leftover| leftover.key)
     }
 }
 
@@ -144,8 +155,9 @@ impl Handover {
 pub(super) fn is_recent(cx: &Ctx, key: &Key, stored: &Stored) -> bool {
     let margin = cx.config.operation_max + cx.config.drift_max + Duration::from_secs(1);
     let window = (cx.config.tombstones_after / 2).saturating_sub(margin);
-    let manner = Record::check(&stored.record).ok().filter(|_| !cx.is_void(&stored.record));
+    let manner = Record::check(&stored.record).ok();
     matches!(manner, Some(Manner::Causal | Manner::LastWriter))
+        && !cx.is_void(&stored.record)
         && manner == cx.manner_of(key.keyspace)
         && cx.age(stored.written).is_some_and(|age| age < window)
 }

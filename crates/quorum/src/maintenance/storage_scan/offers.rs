@@ -10,9 +10,18 @@ use crate::replication::context::{Asker, Ctx};
 use crate::replication::replica::Job;
 use crate::types::envelope::exchange::Exchange;
 
-/// At most one open offer of each peer: its number, the records that are still being read, and the lacking keys.
+/// At most one open offer of each peer.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Offers(BTreeMap<NodeId, (u64, usize, Vec<Key>)>);
+pub(crate) struct Offers(BTreeMap<NodeId, Offer>);
+
+#[derive(Clone, Debug)]
+struct Offer {
+    number: u64,
+    /// How many of the offered records have yet to be compared.
+    reading: usize,
+    /// The keys whose records differ here.
+    lacking: Vec<Key>,
+}
 
 impl Offers {
     /// Returns the comparisons for the replica. An offer that this node cannot vouch for is dropped, and comes again.
@@ -23,25 +32,27 @@ impl Offers {
         number: u64,
         digests: Vec<(Key, u128)>,
     ) -> Vec<(Key, Job)> {
-        let may_hold =
-            cx.standing.leftovers != Leftovers::Everything && digests.iter().all(|(key, _)| cx.owns(key).1);
+        let may_hold = cx.standing.leftovers != Leftovers::Everything
+            && digests.iter().all(|(key, _)| cx.is_current_replica(key));
         if !may_hold || digests.is_empty() || self.0.contains_key(&from) {
             return Vec::new();
         }
-        self.0.insert(from, (number, digests.len(), Vec::new()));
+        self.0.insert(from, Offer { number, reading: digests.len(), lacking: Vec::new() });
         digests
             .into_iter()
             .map(|(key, digest)| (key, Job::Compare { asker: Asker::Peer(from), digest }))
             .collect()
     }
 
+    /// Takes the result of one comparison, and answers the offer after the last.
     pub(crate) fn compared(&mut self, cx: &mut Ctx, peer: NodeId, lacking: Option<Key>) {
-        let Some((number, reading, mut keys)) = self.0.remove(&peer) else { return };
-        keys.extend(lacking);
-        if reading > 1 {
-            self.0.insert(peer, (number, reading - 1, keys));
+        let Some(mut offer) = self.0.remove(&peer) else { return };
+        offer.lacking.extend(lacking);
+        if offer.reading > 1 {
+            offer.reading -= 1;
+            self.0.insert(peer, offer);
         } else {
-            cx.send_when_durable(0, peer, Exchange::Lacks { number, keys });
+            cx.send_when_durable(0, peer, Exchange::Lacks { number: offer.number, keys: offer.lacking });
         }
     }
 }

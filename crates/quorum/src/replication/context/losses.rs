@@ -49,6 +49,7 @@ impl Ctx {
         (!current.is_empty()).then_some(Losses(current))
     }
 
+    /// Records that the operator has accepted, on this node, the loss of another node's data.
     pub(crate) fn accept_loss(&mut self, node: NodeId) {
         let is_open = |loss: &&Loss| self.is_waiting() || loss.stores == self.roster;
         let mut forsaken = self.own_loss().filter(is_open).map_or(Vec::new(), |loss| loss.forsaken.clone());
@@ -62,7 +63,10 @@ impl Ctx {
 
     /// Extends this node's loss to the stores that the forsaken nodes have registered since, as long as it waits for them.
     pub(crate) fn update_loss(&mut self) {
-        let Some(mut loss) = self.own_loss().filter(|_| !self.standing.is_full).cloned() else { return };
+        if self.standing.is_caught_up {
+            return;
+        }
+        let Some(mut loss) = self.own_loss().cloned() else { return };
         let stores = loss.forsaken.iter().filter_map(|node| Some((*node, self.roster.known(*node)?)));
         loss.stores.stores.extend(stores);
         self.merge_losses(Losses(vec![loss]));
@@ -75,8 +79,10 @@ impl Ctx {
         let own = Some((self.standing.generation, self.store));
         let is_open =
             |loss: &&Loss| loss.by == this && loss.epoch == self.view.epoch && loss.stores.known(this) == own;
-        let open = self.losses.0.iter().find(is_open).filter(|_| !self.standing.is_full);
-        open.map_or(Vec::new(), |loss| loss.forsaken.clone())
+        match self.losses.0.iter().find(is_open) {
+            Some(loss) if !self.standing.is_caught_up => loss.forsaken.clone(),
+            _ => Vec::new(),
+        }
     }
 
     /// Returns whether any loss was new.
@@ -96,7 +102,7 @@ impl Ctx {
     }
 
     fn is_waiting(&self) -> bool {
-        !self.standing.is_full || self.view.next.is_some()
+        !self.standing.is_caught_up || self.view.next.is_some()
     }
 
     fn own_loss(&self) -> Option<&Loss> {

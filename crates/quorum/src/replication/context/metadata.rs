@@ -15,11 +15,11 @@ use crate::types::wire::{put_list, put_optional, put_roster, put_view, read_view
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Standing {
     /// Whether the node holds all keys that the current members assign to it.
-    pub(crate) is_full: bool,
+    pub(crate) is_caught_up: bool,
     /// Whether it bootstraps the cluster, which the other initial members have yet to confirm.
-    pub(crate) is_founding: bool,
+    pub(crate) is_bootstrapping: bool,
     /// The latest view epoch for which state transfer finished.
-    pub(crate) filled: u64,
+    pub(crate) transferred_epoch: u64,
     /// The generation of its store in the roster.
     pub(crate) generation: u32,
     pub(crate) leftovers: Leftovers,
@@ -46,24 +46,24 @@ impl Standing {
     pub(crate) fn encode(self) -> Bytes {
         let mut out = BytesMut::new();
         out.put_u8(match self {
-            Self { is_full: true, .. } => CAUGHT_UP,
-            Self { is_founding: true, .. } => BOOTSTRAPPING,
+            Self { is_caught_up: true, .. } => CAUGHT_UP,
+            Self { is_bootstrapping: true, .. } => BOOTSTRAPPING,
             _ => CATCHING_UP,
         });
-        out.put_u64_le(self.filled);
+        out.put_u64_le(self.transferred_epoch);
         out.put_u32_le(self.generation);
         out.put_u8(self.leftovers as u8);
         out.freeze()
     }
 
     pub(crate) fn decode(reader: &mut Reader) -> Result<Self, WireError> {
-        let (is_full, is_founding) = match reader.u8()? {
+        let (is_caught_up, is_bootstrapping) = match reader.u8()? {
             CATCHING_UP => (false, false),
             CAUGHT_UP => (true, false),
             BOOTSTRAPPING => (false, true),
             _ => return Err(WireError::Field("standing")),
         };
-        let filled = reader.u64()?;
+        let transferred_epoch = reader.u64()?;
         let generation = reader.u32()?;
         let leftovers = match reader.u8()? {
             0 => Leftovers::Nothing,
@@ -71,7 +71,7 @@ impl Standing {
             2 => Leftovers::Everything,
             _ => return Err(WireError::Field("leftovers")),
         };
-        Ok(Self { is_full, is_founding, filled, generation, leftovers })
+        Ok(Self { is_caught_up, is_bootstrapping, transferred_epoch, generation, leftovers })
     }
 }
 

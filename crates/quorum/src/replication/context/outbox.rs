@@ -20,9 +20,10 @@ pub(crate) struct Outbox {
     boot: BootId,
     /// The last batch that was output.
     sealed: u64,
+    /// The last batch that is durable.
     persisted: u64,
     /// The batch that makes the current epoch durable.
-    pub(crate) fence: u64,
+    pub(crate) epoch_batch: u64,
     /// The batch with the latest view entry.
     pub(crate) view_batch: u64,
     /// The writes of batch `sealed + 1`.
@@ -38,7 +39,7 @@ pub(crate) struct Outbox {
     last_scan: u64,
 }
 
-/// Who has given a digest to compare with this node's record.
+/// The source of a digest that this node compares with its own record.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Asker {
     /// A state transfer of this node.
@@ -177,7 +178,10 @@ impl Outbox {
 
     /// The next action whose batch is durable.
     pub(crate) fn pop_durable(&mut self) -> Option<Deferred> {
-        self.deferred.front().filter(|(sequence, _)| self.is_durable(*sequence))?;
+        let (sequence, _) = self.deferred.front()?;
+        if !self.is_durable(*sequence) {
+            return None;
+        }
         self.deferred.pop_front().map(|(_, action)| action)
     }
 }

@@ -41,6 +41,7 @@ impl Ctx {
         is_plausible.then(|| Duration::from_secs(now.saturating_sub(written).into()))
     }
 
+    /// Whether this replica has held a tombstone for half the grace period. Until then, it vetoes the purge.
     pub(crate) fn may_purge(&self, written: u32) -> bool {
         self.age(written).is_none_or(|age| age >= self.config.tombstones_after / 2 + self.write_time_step())
     }

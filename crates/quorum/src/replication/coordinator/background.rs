@@ -6,7 +6,7 @@ use quorate_core::NodeId;
 use quorate_storage::Key;
 
 use super::Coordinator;
-use super::pending::{Origin, Pending};
+use super::pending::{Origin, Pending, Target};
 use crate::replication::context::Ctx;
 use crate::types::keyspace::Manner;
 use crate::types::level::Level;
@@ -52,9 +52,16 @@ impl Coordinator {
         let action = if is_paxos { Action::Change(Change::Read) } else { Action::Read { level } };
         let deadline = cx.now + TIMEOUT.min(cx.config.operation_max);
         self.background += 1;
-        let mut pending =
-            Pending::new(cx, Origin::Background(task), (key, manner, owners), action, deadline, None);
+        let mut pending = Pending::new(
+            cx,
+            Origin::Background(task),
+            Target { key, manner, owners },
+            action,
+            deadline,
+            None,
+        );
         if task == Background::Purge && !is_paxos {
+            // The attempt number marks the read as a purge, so that a replica with a recent tombstone can veto it.
             pending.attempt = CallId::PURGE_ATTEMPT;
         }
         pending.level = level;

@@ -34,13 +34,15 @@ pub(super) struct Proposers {
     by_key: BTreeMap<Key, Proposer>,
     promises: Promises,
     /// A moving average of the duration of a round.
-    pace: Duration,
+    round_time: Duration,
     purges: BTreeMap<u64, Purge>,
 }
 
 impl Hash for Proposers {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        self.by_key.iter().for_each(|(key, proposer)| (key, proposer.is_busy()).hash(state));
+        for (key, proposer) in &self.by_key {
+            (key, proposer.is_busy()).hash(state);
+        }
     }
 }
 
@@ -140,6 +142,8 @@ impl Coordinator {
         self.paxos.promises.take(key);
     }
 
+    /// Phase 1: collects promises. A chosen value is on one acceptor of any quorum, so the accepted value with the highest ballot is the base
+    /// of the change.
     pub(super) fn on_prepare(
         &mut self,
         cx: &mut Ctx,
@@ -169,7 +173,7 @@ impl Coordinator {
         }
         let ballot = *ballot;
         let highest = std::mem::take(highest);
-        self.keep_pace(cx, &pending);
+        self.record_round_time(cx, &pending);
         if pending.is_rebuild() {
             // Each promise that a proposer can rely on was also made by another acceptor, so this ballot is above it.
             let is_copy = highest.ballot != Ordinal::ZERO;
@@ -188,6 +192,7 @@ impl Coordinator {
             return self.give_up(cx, pending);
         }
         let same = Proposal { ballot, ..base.clone() };
+        // This change may have been proposed before it was preempted. It must not be applied twice, so the value's lineage decides.
         let earlier = pending.proposed.as_ref().map_or(&[][..], |proposed| &proposed.ballots);
         let took_effect = earlier.iter().any(|earlier| base.descends(*earlier) == Some(true));
         let is_unknown = earlier.iter().any(|earlier| base.descends(*earlier).is_none());
@@ -219,6 +224,7 @@ impl Coordinator {
         self.put(pending);
     }
 
+    /// Phase 2: counts acceptances. The value is chosen once a quorum has accepted it.
     pub(super) fn on_accept(
         &mut self,
         cx: &mut Ctx,
@@ -232,7 +238,7 @@ impl Coordinator {
         if !pending.acknowledge(reply) {
             return self.put(pending);
         }
-        self.keep_pace(cx, &pending);
+        self.record_round_time(cx, &pending);
         let Phase::Accept { proposal, promise, applied } =
             std::mem::replace(&mut pending.phase, Phase::Waiting)
         else {
@@ -272,10 +278,8 @@ impl Coordinator {
         for member in pending.owners.all() {
             tally.carry(member.node, &pending.round.tally);
         }
-        let key = pending.key.clone();
-        let ballot = proposal.ballot;
-        let epoch = pending.epoch;
-        let purge = Purge { key, ballot, digest, tally, epoch };
+        let purge =
+            Purge { key: pending.key.clone(), ballot: proposal.ballot, digest, tally, epoch: pending.epoch };
         // Later than any timer of the operation itself, which has the same number.
         let due = cx.now + cx.config.operation_max + Duration::from_millis(1);
         self.timers.insert((due, pending.number));
@@ -320,15 +324,17 @@ impl Coordinator {
         }
         pending.outbid += 1;
         pending.attempt += 1;
-        let pace = self.paxos.pace.clamp(PACE_MIN, cx.config.resend_after.max(PACE_MIN));
+        let round_time =
+            self.paxos.round_time.clamp(ROUND_TIME_MIN, cx.config.resend_after.max(ROUND_TIME_MIN));
         // On the first preemption, the rival may have finished long ago.
-        let is_news = pending.outbid == 1 && matches!(pending.phase, Phase::Prepare { .. });
-        let lot = cx.rng.duration(Duration::ZERO..pace * (4 * pending.outbid.min(LOTS_MAX)));
-        let pause = if is_news { Duration::ZERO } else { 3 * pace + lot };
-        // No proposer makes a change in less than a microsecond.
-        let counter = ballot.counter.saturating_add((pause + pace).as_micros() as u64);
+        let is_first = pending.outbid == 1 && matches!(pending.phase, Phase::Prepare { .. });
+        let jitter =
+            cx.rng.duration(Duration::ZERO..round_time * (4 * pending.outbid.min(BACKOFF_STEPS_MAX)));
+        let pause = if is_first { Duration::ZERO } else { 3 * round_time + jitter };
+        // Skip the ballots that the rival can use until this node is back. No proposer makes a change in less than a microsecond.
+        let counter = ballot.counter.saturating_add((pause + round_time).as_micros() as u64);
         cx.ordinals.observe(Ordinal { counter, ..ballot });
-        if is_news {
+        if is_first {
             return self.propose(cx, pending);
         }
         pending.phase = Phase::Pause { until: cx.now + pause };
@@ -336,9 +342,9 @@ impl Coordinator {
     }
 
     /// Updates the average duration of a round.
-    fn keep_pace(&mut self, cx: &Ctx, pending: &Pending) {
+    fn record_round_time(&mut self, cx: &Ctx, pending: &Pending) {
         if let Some(first) = pending.round.entries.first() {
-            self.paxos.pace = (7 * self.paxos.pace + cx.now.since(first.asked)) / 8;
+            self.paxos.round_time = (7 * self.paxos.round_time + cx.now.since(first.asked)) / 8;
         }
     }
 
@@ -375,6 +381,6 @@ const PURGES_MAX: usize = 1 << 16;
 /// The maximum number of ballots under which one change is proposed.
 const BALLOTS_MAX: usize = 64;
 /// The shortest round time used for backoff, which is the timer resolution.
-const PACE_MIN: Duration = Duration::from_millis(1);
+const ROUND_TIME_MIN: Duration = Duration::from_millis(1);
 /// The number of preemptions after which the backoff stops growing.
-const LOTS_MAX: u32 = 32;
+const BACKOFF_STEPS_MAX: u32 = 32;

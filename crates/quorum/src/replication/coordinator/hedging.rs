@@ -1,4 +1,6 @@
-//! Hedges reads at the 95th percentile of recent response times, within a budget.
+//! Hedged requests (Dean and Barroso 2013): a read asks one more replica if a reply takes longer than 95 % of recent ones.
+//!
+//! A budget bounds the extra load, so that hedging does not overload a cluster that is already slow.
 
 use std::fmt;
 use std::time::Duration;
@@ -13,32 +15,32 @@ use crate::types::staleness::AnswerTimes;
 /// Replica response times, and the budget for hedged requests.
 #[derive(Clone)]
 pub(super) struct Hedging {
-    late: Percentile,
+    p95: Percentile,
     #[cfg(feature = "analysis")]
     pub(super) times: AnswerTimes,
     /// In hundredths of a hedge.
-    credit: u32,
+    budget: u32,
 }
 
 impl Default for Hedging {
     fn default() -> Self {
         Self {
-            late: Percentile::default(),
+            p95: Percentile::default(),
             #[cfg(feature = "analysis")]
             times: AnswerTimes::default(),
-            credit: RESERVE,
+            budget: BUDGET_MAX,
         }
     }
 }
 
 impl Hedging {
     /// The wait before one more replica is asked. Each read that starts adds to the budget.
-    pub(super) fn pause(&mut self, now: Time, hedge: Hedge) -> Duration {
+    pub(super) fn delay(&mut self, now: Time, hedge: Hedge) -> Duration {
         match hedge {
-            Hedge::After(pause) => pause,
+            Hedge::After(delay) => delay,
             Hedge::Live { percent_max } => {
-                self.credit = (self.credit + u32::from(percent_max)).min(RESERVE);
-                self.late.get(now).unwrap_or(UNKNOWN).max(LEAST)
+                self.budget = (self.budget + u32::from(percent_max)).min(BUDGET_MAX);
+                self.p95.get(now).unwrap_or(DELAY_INITIAL).max(DELAY_MIN)
             }
         }
     }
@@ -48,9 +50,11 @@ impl Hedging {
         if let Hedge::After(_) = hedge {
             return true;
         }
-        let is_covered = self.credit >= 100;
-        self.credit -= if is_covered { 100 } else { 0 };
-        is_covered
+        if self.budget < HEDGE_COST {
+            return false;
+        }
+        self.budget -= HEDGE_COST;
+        true
     }
 
     #[cfg_attr(
@@ -63,7 +67,7 @@ impl Hedging {
     }
 
     pub(super) fn read(&mut self, now: Time, took: Duration) {
-        self.late.record(now, took);
+        self.p95.record(now, took);
         #[cfg(feature = "analysis")]
         self.times.read(took);
     }
@@ -71,13 +75,15 @@ impl Hedging {
 
 impl fmt::Debug for Hedging {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Hedging").field("late", &self.late).field("credit", &self.credit).finish()
+        f.debug_struct("Hedging").field("p95", &self.p95).field("budget", &self.budget).finish()
     }
 }
 
 /// The wait until there are enough samples.
-const UNKNOWN: Duration = Duration::from_millis(10);
+const DELAY_INITIAL: Duration = Duration::from_millis(10);
 /// The shortest wait, which is the timer resolution.
-const LEAST: Duration = Duration::from_millis(1);
+const DELAY_MIN: Duration = Duration::from_millis(1);
 /// The maximum budget, in hundredths of a hedge.
-const RESERVE: u32 = 1000;
+const BUDGET_MAX: u32 = 1000;
+/// One hedge, in the unit of the budget.
+const HEDGE_COST: u32 = 100;

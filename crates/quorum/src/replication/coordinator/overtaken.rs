@@ -1,4 +1,8 @@
 //! Repeats a last-writer-wins write with a new timestamp when a slow clock would make it lose to an earlier write.
+//!
+//! A replica that holds a later timestamp answers with it, and with how long it has held that value. If the value was there before
+//! the write was sent, the write is the later one in real time and should win. The coordinator then repeats it, at most once, with a
+//! timestamp above the stored one.
 
 use std::time::Duration;
 
@@ -46,7 +50,7 @@ impl Coordinator {
         pending.timer = None;
         pending.number = cx.outbox.next_number();
         pending.fallbacks.clear();
-        self.start_latest(cx, pending);
+        self.start_last_writer_wins(cx, pending);
     }
 }
 
@@ -59,7 +63,10 @@ pub(super) fn note_overtaken(
     stamp: HybridStamp,
     held: Duration,
 ) {
-    let Some(sent) = pending.overtaken.sent.filter(|_| !pending.overtaken.is_final) else { return };
+    if pending.overtaken.is_final {
+        return;
+    }
+    let Some(sent) = pending.overtaken.sent else { return };
     // Within a millisecond, timestamps are ordered by their counters, which says nothing about real time.
     let is_tie = matches!(
         &pending.phase,
@@ -72,10 +79,12 @@ pub(super) fn note_overtaken(
     }
 }
 
+/// Decides whether a write that has met its level is done.
 pub(super) fn verdict(cx: &Ctx, pending: &Pending) -> Verdict {
     let earlier = &pending.overtaken.owners;
     let has_it = |node: NodeId| pending.round.tally.has(node) && !earlier.contains(&node);
-    if earlier.is_empty() || pending.sloppy.is_none() && pending.round.tally.short(has_it).is_none() {
+    // The write stands if the replicas that have really stored it meet the level alone.
+    if earlier.is_empty() || (pending.sloppy.is_none() && pending.round.tally.shortfall(has_it).is_none()) {
         return break_tie(cx, pending);
     }
     if pending.session.is_none() {

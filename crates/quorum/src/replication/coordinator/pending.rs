@@ -21,13 +21,14 @@ use crate::types::level::{Level, Sloppy};
 use crate::types::message::{Ask, Body, Epoch, Reply};
 use crate::types::operation::{Action, Context, OperationId, Seen};
 use crate::types::record::{Proposal, Record};
-use crate::types::session::{Settled, Token};
+use crate::types::session::{Durability, Token};
 use crate::types::version::Ordinal;
 use crate::types::view::Owners;
 
 /// An operation in flight.
 #[derive(Clone, Debug)]
 pub(super) struct Pending {
+    /// Identifies the operation in its requests, and orders it among this node's operations.
     pub(super) number: u64,
     pub(super) origin: Origin,
     pub(super) key: Key,
@@ -35,10 +36,13 @@ pub(super) struct Pending {
     pub(super) action: Action,
     pub(super) deadline: Time,
     pub(super) session: Option<Token>,
+    /// The level of the current round. A session or a preliminary read can make it differ from the action's.
     pub(super) level: Level,
+    /// Set for a write with a sloppy quorum.
     pub(super) sloppy: Option<Sloppy>,
     /// Fallback nodes that have stored a hint.
     pub(super) fallbacks: BTreeSet<NodeId>,
+    /// The key's replicas, in order of preference.
     pub(super) owners: Owners,
     /// The epoch in which the round is counted.
     pub(super) epoch: Epoch,
@@ -47,7 +51,7 @@ pub(super) struct Pending {
     pub(super) phase: Phase,
     pub(super) round: Round,
     /// Whether it waits for a reservation of timestamps or ordinals.
-    pub(super) wants_number: bool,
+    pub(super) awaits_reservation: bool,
     /// A change that was proposed, and may or may not have taken effect.
     pub(super) proposed: Option<Proposed>,
     /// Whether an earlier request may have stored the write, even if its replica refuses now.
@@ -60,6 +64,13 @@ pub(super) struct Pending {
     pub(super) outbid: u32,
     /// Its entry in the timer queue.
     pub(super) timer: Option<Time>,
+}
+
+/// The key of an operation, and how and where it is stored.
+pub(super) struct Target {
+    pub(super) key: Key,
+    pub(super) manner: Manner,
+    pub(super) owners: Owners,
 }
 
 /// The source of an operation.
@@ -86,7 +97,7 @@ pub(super) struct Proposed {
 pub(super) enum Phase {
     /// Waits for an earlier change of the key, or for a reservation of timestamps or ordinals.
     Waiting,
-    /// Reads records and digests.
+    /// Reads records and digests. `is_behind` is set while the replies are enough for the level, but not for the session.
     Read { replies: Vec<(NodeId, ReadResult)>, is_behind: bool },
     /// Updates stale replicas before the read returns.
     Repair { record: Box<Record>, digest: u128 },
@@ -144,13 +155,13 @@ impl Pending {
         self.origin == Origin::Background(Background::Rebuild)
     }
 
-    /// The operation's next deadline.
-    pub(super) fn wake(&self) -> Time {
+    /// When the operation next needs its timer: for a resend, a hedge, the end of a pause or its deadline.
+    pub(super) fn wake_at(&self) -> Time {
         match self.phase {
             Phase::Pause { until } => until.min(self.deadline),
             Phase::Waiting | Phase::Joined { .. } => self.deadline,
             _ => {
-                let hedge = self.round.hedge.map_or(Time::MAX, |(at, ..)| at);
+                let hedge = self.round.hedge.map_or(Time::MAX, |timer| timer.at);
                 self.deadline.min(self.round.resend_at).min(hedge)
             }
         }
@@ -161,7 +172,8 @@ impl Pending {
     pub(super) fn remember_attempt(&mut self) {
         let (Phase::Write { context, .. }, Some(token)) = (&self.phase, &mut self.session) else { return };
         let has_drifted = |entry: &Entry| entry.state == State::Refused(Refusal::Drift);
-        if let (Seen::Stamp(stamp), false) = (&context.seen, self.round.entries.iter().any(has_drifted)) {
+        let Seen::Stamp(stamp) = &context.seen else { return };
+        if !self.round.entries.iter().any(has_drifted) {
             token.dependencies.follow(stamp.hybrid);
         }
     }
@@ -196,9 +208,11 @@ impl Pending {
         entry.state = State::Sent;
         let node = entry.node;
         let ask = entry.ask.clone();
-        let key = self.key.clone();
-        let manner = self.manner;
-        cx.send(node, Body::Request { call, key, manner, ask }, Urgency::Normal);
+        cx.send(
+            node,
+            Body::Request { call, key: self.key.clone(), manner: self.manner, ask },
+            Urgency::Normal,
+        );
     }
 
     /// Counts an acknowledgement of the current round. Returns whether the level is met.
@@ -210,7 +224,7 @@ impl Pending {
     /// Records in the operation's session that it has read or written a version.
     ///
     /// A tombstone counts as seen when it was `deleted`, because its purge is timed from then.
-    pub(super) fn remember(&mut self, cx: &Ctx, seen: &Seen, settled: Settled, deleted: Option<u32>) {
+    pub(super) fn remember(&mut self, cx: &Ctx, seen: &Seen, settled: Durability, deleted: Option<u32>) {
         if let Some(token) = &mut self.session {
             // An entry with an unknown time never expires.
             let now = cx.seconds().unwrap_or(u32::MAX);
@@ -242,6 +256,8 @@ impl Pending {
     }
 
     /// The error to return if the operation ends now.
+    ///
+    /// It is `Indeterminate` whenever a replica may have stored the write. The other errors promise that there was no effect.
     pub(super) fn failure(&self) -> Error {
         let short = self.round.tally.standing();
         let unanswered = Error::Unanswered { answered: short.have, needed: short.needed };

@@ -14,8 +14,10 @@ pub(super) struct Percentile {
     period: u64,
     /// The number of samples in the current period.
     samples: u64,
-    /// The cached estimate, and the time in nanoseconds at which it was computed.
-    estimate: (Option<Duration>, u64),
+    /// The cached estimate.
+    estimate: Option<Duration>,
+    /// When the estimate was computed, in nanoseconds.
+    estimated_at: u64,
 }
 
 impl Default for Percentile {
@@ -25,7 +27,8 @@ impl Default for Percentile {
             previous: vec![0; BUCKETS],
             period: 0,
             samples: 0,
-            estimate: (None, 0),
+            estimate: None,
+            estimated_at: 0,
         }
     }
 }
@@ -36,17 +39,19 @@ impl Percentile {
         self.current[bucket(took)] += 1;
         self.samples += 1;
         if self.samples <= SAMPLES_MIN || self.samples % 64 == 0 {
-            self.estimate = (self.compute(), now);
+            self.estimate = self.compute();
+            self.estimated_at = now;
         }
     }
 
     /// `None` with too few samples.
     pub(super) fn get(&mut self, now: Time) -> Option<Duration> {
         let now = self.rotate(now);
-        if now.saturating_sub(self.estimate.1) > PERIOD_NANOS / 16 {
-            self.estimate = (self.compute(), now);
+        if now.saturating_sub(self.estimated_at) > PERIOD_NANOS / 16 {
+            self.estimate = self.compute();
+            self.estimated_at = now;
         }
-        self.estimate.0
+        self.estimate
     }
 
     /// Starts a new period if one is due, and returns the time in nanoseconds.
@@ -64,11 +69,13 @@ impl Percentile {
     fn compute(&self) -> Option<Duration> {
         let mut counts =
             self.current.iter().zip(&self.previous).map(|(current, previous)| current + previous);
-        let (total, mut seen): (u64, u64) = (counts.clone().sum(), 0);
+        let total: u64 = counts.clone().sum();
+        let mut seen = 0;
         let bucket = counts.position(|count| {
             seen += count;
             total >= SAMPLES_MIN && seen * 20 >= total * 19
         })? as u64;
+        // The inverse of `bucket`: the upper bound of this bucket.
         let shift = bucket / STEPS;
         let step = bucket % STEPS + 1;
         Some(Duration::from_micros(shift.checked_sub(1).map_or(step, |shift| (STEPS + step) << shift)))
@@ -77,7 +84,7 @@ impl Percentile {
 
 impl fmt::Debug for Percentile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Percentile").field(&self.estimate.0).finish()
+        f.debug_tuple("Percentile").field(&self.estimate).finish()
     }
 }
 

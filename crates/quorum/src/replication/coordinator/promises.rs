@@ -63,9 +63,9 @@ const BYTES_MAX: usize = 16 << 20;
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use quorate_storage::KeyspaceId;
 
     use super::*;
-    use quorate_storage::KeyspaceId;
 
     fn key(at: usize) -> Key {
         Key::new(KeyspaceId::new(1), at.to_string())

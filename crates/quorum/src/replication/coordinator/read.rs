@@ -1,4 +1,10 @@
-//! The read path: records, digests and session checks.
+//! The read path.
+//!
+//! 1. The coordinator asks one replica for its record, and more for digests, until they meet the level (R).
+//! 2. If a digest matches no record, the coordinator fetches that replica's record too.
+//! 3. It merges the records. Newer versions replace older ones, and concurrent ones become siblings.
+//! 4. In a session, it checks that the result has what the session has seen. Otherwise it asks more replicas.
+//! 5. [Read repair](super::read_repair) sends the result to the stale replicas, and the client gets its reply.
 
 use bytes::Bytes;
 use quorate_core::NodeId;
@@ -17,19 +23,30 @@ use crate::types::level::Level;
 use crate::types::message::{Answer, Ask, Reply};
 use crate::types::operation::{Action, Context, Done, Seen};
 use crate::types::record::{Record, Takeover, digest};
-use crate::types::session::Settled;
+use crate::types::session::Durability;
 use crate::types::tally::Tally;
 use crate::types::view::Owners;
 
 /// The merged result of a read.
-pub(super) struct Found {
+pub(super) struct Merged {
     pub(super) record: Record,
     /// The encoded record.
     pub(super) bytes: Bytes,
+    /// The digest of `bytes`; zero if no replica has a record.
     pub(super) digest: u128,
 }
 
-impl Found {
+/// Whether the result of a read keeps the guarantees of its session.
+enum SessionCheck {
+    Passed,
+    /// The result lacks a version that the session needs, and another replica may have it.
+    Behind,
+    /// The session has seen a version that may have been lost.
+    Expired,
+}
+
+impl Merged {
+    /// Merges the records in the replies. If they are all the same, the first is used without encoding it again.
     fn of(replies: &[(NodeId, ReadResult)], manner: Manner) -> Self {
         let mut records =
             replies.iter().filter_map(|(_, reply)| Some((reply.digest, reply.record.as_deref()?)));
@@ -66,13 +83,16 @@ impl Coordinator {
     pub(super) fn start_read(&mut self, cx: &mut Ctx, mut pending: Box<Pending>) {
         let rest = if pending.manner == Manner::Consensus { Ask::Read } else { Ask::Digest };
         let mut asks = pending.ask_all(cx, rest);
-        asks.iter_mut().take(1).for_each(|entry| entry.ask = Ask::Read);
+        if let Some(nearest) = asks.first_mut() {
+            nearest.ask = Ask::Read;
+        }
         let first = if cx.config.ask == AskFirst::Everyone { First::Everyone } else { First::Enough };
         pending.phase = Phase::Read { replies: Vec::new(), is_behind: false };
         self.begin(cx, &mut pending, asks, first);
         self.put(pending);
     }
 
+    /// Collects a replica's record or digest.
     pub(super) fn on_read(&mut self, cx: &mut Ctx, mut pending: Box<Pending>, reply: Reply, answer: Answer) {
         let result = match answer {
             Answer::Record(None) => ReadResult { digest: 0, record: None },
@@ -114,12 +134,14 @@ impl Coordinator {
         };
         let missing: Vec<NodeId> =
             replies.iter().filter(|(_, reply)| !is_known(reply)).map(|(node, _)| *node).collect();
-        // A replica with another record may fail to send it, so the others are used if they suffice.
+        // A digest that matches no record may stand for a newer version, so it cannot count toward the level. Its replica may
+        // fail to send the record, so the other replies are used if they suffice.
         let counts = |node: NodeId| pending.round.tally.has(node) && !missing.contains(&node);
-        if !missing.is_empty() && pending.round.tally.short(counts).is_some() {
-            return self.fetch(cx, pending, &missing);
+        if !missing.is_empty() && pending.round.tally.shortfall(counts).is_some() {
+            return self.fetch_records(cx, pending, &missing);
         }
-        if let Some(node) = broken_clock(cx, replies) {
+        // A record from the far future that no second replica confirms is left out, as if its replica had not answered.
+        if let Some(node) = replica_with_broken_clock(cx, replies) {
             if let Phase::Read { replies, .. } = &mut pending.phase {
                 replies.retain(|(other, _)| *other != node);
             }
@@ -127,58 +149,45 @@ impl Coordinator {
             return if pending.round.tally.is_met() {
                 self.read_met(cx, pending)
             } else {
-                self.look_further(cx, pending)
+                self.ask_remaining_replicas(cx, pending)
             };
         }
-        let mut found = Found::of(replies, pending.manner);
+        let mut found = Merged::of(replies, pending.manner);
         if shrink(cx, &pending, &mut found.record) {
             found.encode();
         }
-        // A record of which only the digest is known may hold the required version.
-        let has_told =
-            |node: NodeId| replies.iter().any(|(known, _)| *known == node) && !missing.contains(&node);
-        if let Some(token) = &pending.session {
-            let answered = durability(cx, &pending.owners, has_told);
-            if found.lacks_cause(&pending.key) && answered < Settled::Quorum {
-                return self.look_further(cx, pending);
-            }
-            if let Some(seen) = token.dependencies.seen(&pending.key).filter(|seen| !found.record.has(seen)) {
-                // A version that a quorum held can only be missing from another quorum if it was purged. Any other
-                // may have been lost, with a disk or a corrupt record.
-                let was_safe = token.dependencies.is_settled(&pending.key);
-                let needed = if was_safe { Settled::Quorum } else { Settled::Everywhere };
-                if !pending.has_old_session_entry(cx) || answered < needed {
-                    return self.look_further(cx, pending);
-                }
-                let is_older = matches!(seen, Seen::Stamp(_)) && !found.record.values().is_empty();
-                if let Some(token) = &mut pending.session {
-                    token.dependencies.forget(&pending.key);
-                }
-                if !was_safe || is_older {
-                    return self.finish(cx, pending, Err(Error::SessionExpired));
-                }
-            }
+        match check_session(cx, &mut pending, &found, &missing) {
+            SessionCheck::Passed => {}
+            SessionCheck::Behind => return self.ask_remaining_replicas(cx, pending),
+            SessionCheck::Expired => return self.finish(cx, pending, Err(Error::SessionExpired)),
         }
         if let Phase::Read { is_behind, .. } = &mut pending.phase {
             *is_behind = false;
         }
-        pending.level = match pending.action {
-            Action::Put { level, .. } => level,
-            Action::PutSloppy { sloppy, .. } => Level::AtLeast(sloppy.nodes.max(1)),
-            _ => return self.repair(cx, pending, found),
-        };
+        match pending.action {
+            Action::Put { level, .. } => self.write_after_read(cx, pending, level),
+            Action::PutSloppy { sloppy, .. } => {
+                self.write_after_read(cx, pending, Level::AtLeast(sloppy.nodes.max(1)))
+            }
+            _ => self.read_repair(cx, pending, found),
+        }
+    }
+
+    /// Continues a write whose session needed a read first.
+    fn write_after_read(&mut self, cx: &mut Ctx, mut pending: Box<Pending>, level: Level) {
+        pending.level = level;
         if pending.manner != Manner::Causal {
-            return self.start_latest(cx, pending);
+            return self.start_last_writer_wins(cx, pending);
         }
         // This read has checked an old session entry for a causal write.
         if let (Some(token), Some(now)) = (&mut pending.session, cx.seconds()) {
             token.dependencies.renew(&pending.key, now);
         }
-        self.start_mint(cx, pending);
+        self.request_dot(cx, pending);
     }
 
     /// Fetches the records of which only a digest is known.
-    fn fetch(&mut self, cx: &mut Ctx, mut pending: Box<Pending>, missing: &[NodeId]) {
+    fn fetch_records(&mut self, cx: &mut Ctx, mut pending: Box<Pending>, missing: &[NodeId]) {
         for at in 0..pending.round.entries.len() {
             let entry = &mut pending.round.entries[at];
             if missing.contains(&entry.node) && entry.ask != Ask::Read {
@@ -191,7 +200,7 @@ impl Coordinator {
     }
 
     /// No reply has what the session has seen. Asks the remaining replicas, and later the others again.
-    fn look_further(&mut self, cx: &mut Ctx, mut pending: Box<Pending>) {
+    fn ask_remaining_replicas(&mut self, cx: &mut Ctx, mut pending: Box<Pending>) {
         if let Phase::Read { is_behind, .. } = &mut pending.phase {
             *is_behind = true;
         }
@@ -207,12 +216,13 @@ impl Coordinator {
         self.put(pending);
     }
 
+    /// Replies to a read, and records the result in its session. `settled` says how many replicas hold the result.
     pub(super) fn read_done(
         &mut self,
         cx: &mut Ctx,
         mut pending: Box<Pending>,
         merged: &Record,
-        settled: Settled,
+        settled: Durability,
     ) {
         if pending.manner == Manner::Register {
             return self.finish(cx, pending, Ok(Done::Value(merged.values().pop())));
@@ -232,8 +242,8 @@ impl Coordinator {
             }
         }
         let seen = merged.seen();
-        if pending.session.is_some() && settled < Settled::Everywhere && seen != Seen::Nothing {
-            self.follow_spread(&pending, &seen, Some(digest(Some(&merged.encode()))));
+        if pending.session.is_some() && settled < Durability::Everywhere && seen != Seen::Nothing {
+            self.track_late_acks(&pending, &seen, Some(digest(Some(&merged.encode()))));
         }
         pending.remember(cx, &seen, settled, merged.tombstone());
         let context = Context { seen, writes: merged.writes(), ttl: None };
@@ -241,8 +251,43 @@ impl Coordinator {
     }
 }
 
+/// Checks a read's result against its session: read-your-writes, monotonic reads and the causes of what it returns.
+///
+/// `missing` are the replicas of which only a digest is known. The session forgets a version that the replies show to be gone.
+fn check_session(cx: &Ctx, pending: &mut Pending, found: &Merged, missing: &[NodeId]) -> SessionCheck {
+    let (Some(token), Phase::Read { replies, .. }) = (&pending.session, &pending.phase) else {
+        return SessionCheck::Passed;
+    };
+    // A record of which only the digest is known may hold the required version.
+    let has_told = |node: NodeId| replies.iter().any(|(known, _)| *known == node) && !missing.contains(&node);
+    let answered = durability(cx, &pending.owners, has_told);
+    if found.lacks_cause(&pending.key) && answered < Durability::Quorum {
+        return SessionCheck::Behind;
+    }
+    let Some(seen) = token.dependencies.seen(&pending.key) else { return SessionCheck::Passed };
+    if found.record.has(&seen) {
+        return SessionCheck::Passed;
+    }
+
+    // The version that the session has seen is missing. If a quorum held it, it can only be missing from another quorum
+    // because it was deleted and purged. Any other version may have been lost, with a disk or a corrupt record.
+    let was_on_quorum = token.dependencies.is_settled(&pending.key);
+    let needed = if was_on_quorum { Durability::Quorum } else { Durability::Everywhere };
+    if !pending.has_old_session_entry(cx) || answered < needed {
+        return SessionCheck::Behind;
+    }
+    let has_older_value = matches!(seen, Seen::Stamp(_)) && !found.record.values().is_empty();
+    if let Some(token) = &mut pending.session {
+        token.dependencies.forget(&pending.key);
+    }
+    if !was_on_quorum || has_older_value {
+        return SessionCheck::Expired;
+    }
+    SessionCheck::Passed
+}
+
 /// Finds a replica that alone holds a last-writer-wins record from the far future, which would hide later writes.
-fn broken_clock(cx: &Ctx, replies: &[(NodeId, ReadResult)]) -> Option<NodeId> {
+fn replica_with_broken_clock(cx: &Ctx, replies: &[(NodeId, ReadResult)]) -> Option<NodeId> {
     let is_broken = |reply: &ReadResult| {
         matches!(
             reply.record.as_deref(),
@@ -254,13 +299,13 @@ fn broken_clock(cx: &Ctx, replies: &[(NodeId, ReadResult)]) -> Option<NodeId> {
 }
 
 /// How widely a version is replicated, if the nodes for which `has` is true hold it.
-pub(super) fn durability(cx: &Ctx, owners: &Owners, has: impl Fn(NodeId) -> bool) -> Settled {
-    let meets = |level| Tally::new(owners, level, cx.zone(), cx.epoch, 0).short(&has).is_none();
+pub(super) fn durability(cx: &Ctx, owners: &Owners, has: impl Fn(NodeId) -> bool) -> Durability {
+    let meets = |level| Tally::new(owners, level, cx.zone(), cx.epoch, 0).shortfall(&has).is_none();
     if meets(Level::ALL) {
-        Settled::Everywhere
+        Durability::Everywhere
     } else if meets(Level::QUORUM) {
-        Settled::Quorum
+        Durability::Quorum
     } else {
-        Settled::Somewhere
+        Durability::Somewhere
     }
 }

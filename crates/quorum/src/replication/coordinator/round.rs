@@ -21,10 +21,19 @@ pub(super) struct Round {
     resends: u32,
     /// Whether anything was sent again.
     pub(super) has_resent: bool,
-    /// When to ask one more replica, under which policy, and the wait until the next hedge.
-    pub(super) hedge: Option<(Time, Hedge, Duration)>,
+    pub(super) hedge: Option<HedgeTimer>,
 }
 
+/// When to ask one more replica, if the replies are late.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct HedgeTimer {
+    pub(super) at: Time,
+    pub(super) policy: Hedge,
+    /// The wait from one hedged request to the next.
+    pub(super) delay: Duration,
+}
+
+/// The request to one node.
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
     pub(super) node: NodeId,
@@ -79,11 +88,16 @@ impl Round {
         self.entries.len() - 1
     }
 
+    /// The index of the most preferred node that was not asked yet.
+    pub(super) fn next_unsent(&self) -> Option<usize> {
+        self.entries.iter().position(|entry| entry.state == State::Unsent)
+    }
+
     /// How many entries, from the first, would meet the level.
     pub(super) fn enough(&self, is_suspected: impl Fn(NodeId) -> bool) -> usize {
         let meets = |count: usize| {
             let is_counted = |node| self.entries[..count].iter().any(|entry| entry.node == node);
-            self.tally.short(|node| is_counted(node) && !is_suspected(node)).is_none()
+            self.tally.shortfall(|node| is_counted(node) && !is_suspected(node)).is_none()
         };
         (1..self.entries.len()).find(|count| meets(*count)).unwrap_or(self.entries.len())
     }
@@ -97,13 +111,15 @@ impl Round {
 
     /// The first refusal, if all nodes that were asked have refused.
     pub(super) fn refusal(&self) -> Option<Refusal> {
-        let mut refusals = self.entries.iter().filter_map(|entry| match entry.state {
-            State::Unsent => None,
-            State::Refused(refusal) => Some(Some(refusal)),
-            State::Sent | State::Answered => Some(None),
-        });
-        let first = refusals.next()??;
-        refusals.all(|refusal| refusal.is_some()).then_some(first)
+        let mut first = None;
+        for entry in &self.entries {
+            match entry.state {
+                State::Unsent => {}
+                State::Refused(refusal) => first = first.or(Some(refusal)),
+                State::Sent | State::Answered => return None,
+            }
+        }
+        first
     }
 
     pub(super) fn fingerprint(&self) -> u64 {

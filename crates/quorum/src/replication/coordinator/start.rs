@@ -10,23 +10,25 @@ use quorate_storage::Key;
 
 use super::Coordinator;
 use super::overtaken::Overtaken;
-use super::pending::{Origin, Pending, Phase};
+use super::pending::{Origin, Pending, Phase, Target};
 use super::round::Round;
+use super::sloppy;
 use crate::replication::context::Ctx;
 use crate::replication::peers::Peers;
 use crate::types::crdt::Update;
 use crate::types::error::Error;
 use crate::types::io::Output;
 use crate::types::keyspace::{Kind, Manner};
-use crate::types::level::{Level, Sloppy};
+use crate::types::level::Level;
 use crate::types::message::Epoch;
 use crate::types::operation::{Action, Change, Operation, OperationId};
 use crate::types::session::{Floor, Token};
-use crate::types::tally::{Short, Tally};
+use crate::types::tally::Tally;
 use crate::types::version::Ordinal;
 use crate::types::view::{Member, Owners};
 
 impl Coordinator {
+    /// Starts a client's operation. Its result becomes an [`Output::Reply`].
     pub(crate) fn operate(&mut self, cx: &mut Ctx, peers: &mut Peers, id: OperationId, operation: Operation) {
         match self.prepare_operation(cx, peers, id, operation) {
             Ok(pending) => self.start(cx, pending),
@@ -62,7 +64,7 @@ impl Coordinator {
             return invalid("key", "its keyspace is not in `Config::keyspaces`");
         };
         let manner = keyspace.manner;
-        if !suits(&action, manner) {
+        if !is_supported(&action, manner) {
             return invalid("action", "not supported by the keyspace's consistency mode");
         }
         if let Some(feature) = new_feature(&action, keyspace.kind(), session.is_some())? {
@@ -87,23 +89,28 @@ impl Coordinator {
                 level = session_level(cx, token, &key, level, &owners);
             }
         }
-        let place = (key, manner, owners);
-        let mut pending = Pending::new(cx, Origin::Application(id), place, action, deadline, session);
+        let target = Target { key, manner, owners };
+        let mut pending = Pending::new(cx, Origin::Application(id), target, action, deadline, session);
         if pending.level != level {
             pending.level = level;
             pending.round.tally = empty_tally(cx, &pending.owners, level);
         }
         pending.sloppy = sloppy;
+        // Fail at once if the level is out of reach. Nothing was sent yet, so the caller knows that there was no effect.
         let alive = |node| !cx.is_suspected(node) && peers.rejected(node).is_none();
         let short = match sloppy {
-            None => pending.round.tally.short(alive),
+            None => pending.round.tally.shortfall(alive),
             Some(sloppy) => {
                 // A causal write needs one replica to assign its dot.
-                let one = (manner == Manner::Causal).then(|| empty_tally(cx, &pending.owners, Level::ONE));
-                one.and_then(|one| one.short(alive)).or_else(|| sloppy_shortfall(cx, sloppy, &pending.owners))
+                let for_dot = match manner {
+                    Manner::Causal => empty_tally(cx, &pending.owners, Level::ONE).shortfall(alive),
+                    _ => None,
+                };
+                for_dot.or_else(|| sloppy::shortfall(cx, sloppy, &pending.owners))
             }
         };
         let Some(short) = short else { return Ok(pending) };
+        // A replica with other settings explains the failure better than a count does.
         for Member { node: peer, .. } in pending.owners.all() {
             if let Some(field) = peers.rejected(peer) {
                 peers.greet(cx, peer);
@@ -120,7 +127,8 @@ impl Coordinator {
                 self.start_read(cx, pending)
             }
             _ if pending.is_update(cx) => self.start_tag(cx, pending),
-            // This node may have been removed, and its readers would not see what the write depends on.
+            // The session has seen a later view, so this node may have been removed, and the write's readers would not see what it
+            // depends on. A quorum read first brings this node the later view.
             (Action::Put { .. } | Action::PutSloppy { .. }, _)
                 if !pending.maybe_written
                     && pending.session.as_ref().is_some_and(|it| it.epoch > cx.view.epoch) =>
@@ -128,13 +136,13 @@ impl Coordinator {
                 pending.level = Level::QUORUM;
                 self.start_read(cx, pending);
             }
-            // The version that the write would depend on may have been purged.
+            // The version that the write would depend on may have been purged. A read first checks that it still exists.
             (_, Manner::Causal) if pending.attempt == 0 && pending.has_old_session_entry(cx) => {
                 pending.level = Level::ONE;
                 self.start_read(cx, pending);
             }
-            (Action::Put { .. } | Action::PutSloppy { .. }, Manner::Causal) => self.start_mint(cx, pending),
-            (Action::Put { .. } | Action::PutSloppy { .. }, _) => self.start_latest(cx, pending),
+            (Action::Put { .. } | Action::PutSloppy { .. }, Manner::Causal) => self.request_dot(cx, pending),
+            (Action::Put { .. } | Action::PutSloppy { .. }, _) => self.start_last_writer_wins(cx, pending),
             (Action::WriteRegister { .. }, _) => self.start_tag(cx, pending),
             (Action::Change(_), _) => self.start_change(cx, pending),
         }
@@ -142,14 +150,14 @@ impl Coordinator {
 
     /// Continues after a pause or a reservation.
     pub(super) fn resume(&mut self, cx: &mut Ctx, mut pending: Box<Pending>) {
-        pending.wants_number = false;
+        pending.awaits_reservation = false;
         match &pending.action {
             Action::Change(_) => self.propose(cx, pending),
             _ => self.start(cx, pending),
         }
     }
 
-    /// Continues in a new epoch.
+    /// Repeats the current round in a new epoch. A write keeps its version, so that it does not become two writes.
     pub(super) fn restart(&mut self, cx: &mut Ctx, mut pending: Box<Pending>) {
         self.leave_repair(cx, &pending, None);
         match std::mem::replace(&mut pending.phase, Phase::Waiting) {
@@ -157,7 +165,6 @@ impl Coordinator {
                 pending.phase = phase;
                 self.put(pending);
             }
-
             Phase::Read { .. } | Phase::Repair { .. } | Phase::Joined { .. } => self.start_read(cx, pending),
             Phase::Tag => self.start_tag(cx, pending),
             Phase::Write { record, context } => {
@@ -179,7 +186,7 @@ impl Pending {
     pub(super) fn new(
         cx: &mut Ctx,
         origin: Origin,
-        (key, manner, owners): (Key, Manner, Owners),
+        Target { key, manner, owners }: Target,
         action: Action,
         deadline: Time,
         session: Option<Token>,
@@ -205,7 +212,7 @@ impl Pending {
             attempt: 0,
             phase: Phase::Waiting,
             round: Round::new(tally, Vec::new()),
-            wants_number: false,
+            awaits_reservation: false,
             proposed: None,
             maybe_written: false,
             overtaken: Overtaken::default(),
@@ -214,19 +221,6 @@ impl Pending {
             timer: None,
         })
     }
-}
-
-/// How far a sloppy write falls short if each live replica takes it, and a fallback node for each of the rest.
-fn sloppy_shortfall(cx: &Ctx, sloppy: Sloppy, owners: &Owners) -> Option<Short> {
-    let needed = usize::from(sloppy.nodes.max(1));
-    let is_alive = |member: &&Member| !cx.is_suspected(member.node);
-    let all = owners.all();
-    let own: BTreeSet<u64> = all.iter().filter(is_alive).map(|member| member.host).collect();
-    let most = own.len() + all.iter().filter(|member| !is_alive(member)).count();
-    let others = cx.view.nodes().into_iter().filter(|node| !owners.has(*node));
-    let others = others.filter_map(|node| cx.view.member(node)).filter(is_alive);
-    let have = others.map(|member| member.host).chain(own).collect::<BTreeSet<_>>().len().min(most);
-    (have < needed).then_some(Short { have, needed })
 }
 
 fn empty_tally(cx: &Ctx, owners: &Owners, level: Level) -> Tally {
@@ -288,7 +282,8 @@ fn new_feature(action: &Action, kind: Kind, has_session: bool) -> Result<Option<
     }
 }
 
-fn suits(action: &Action, manner: Manner) -> bool {
+/// Whether a keyspace of this consistency mode has the action.
+fn is_supported(action: &Action, manner: Manner) -> bool {
     match action {
         Action::Read { .. } | Action::Put { .. } | Action::PutSloppy { .. } => {
             matches!(manner, Manner::Causal | Manner::LastWriter)
@@ -298,6 +293,7 @@ fn suits(action: &Action, manner: Manner) -> bool {
     }
 }
 
+/// The value that the action writes, if any.
 fn value(action: &Action) -> Option<&Bytes> {
     match action {
         Action::Put { value, .. } | Action::PutSloppy { value, .. } | Action::WriteRegister { value } => {

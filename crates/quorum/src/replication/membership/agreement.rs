@@ -84,7 +84,10 @@ impl Agreement {
         let lost = value.plan.as_ref().map_or(Vec::new(), |plan| plan.lost.clone());
         match self.round.as_mut().filter(|round| round.epoch == cx.epoch) {
             Some(round) if round.is_accepting => round.lost = lost,
-            Some(round) => (round.value, round.lost) = (value, lost),
+            Some(round) => {
+                round.value = value;
+                round.lost = lost;
+            }
             None => {
                 self.highest = self.highest.max(self.votes.promised.round).saturating_add(1);
                 self.round = Some(Round {
@@ -99,8 +102,11 @@ impl Agreement {
                 });
             }
         }
-        if !self.advance(cx, peers) {
-            self.round.iter_mut().for_each(|round| round.send(cx, peers));
+        if self.advance(cx, peers) {
+            return;
+        }
+        if let Some(round) = &mut self.round {
+            round.send(cx, peers);
         }
     }
 
@@ -122,6 +128,7 @@ impl Agreement {
                 self.votes.has_forgotten = false;
             }
         }
+        // The vote leaves only once it is durable, so a restart cannot take back a promise.
         let batch = self.write_votes(cx);
         let vote = Control::Vote { ballot, votes: self.votes.clone() };
         cx.send_when_durable(batch, from, vote);
@@ -130,8 +137,11 @@ impl Agreement {
 
     /// Handles a [`Control::Vote`] of the current epoch.
     pub(crate) fn voted(&mut self, cx: &mut Ctx, peers: &Peers, from: NodeId, ballot: Ballot, votes: Votes) {
+        if !cx.view.is_member(from) {
+            return;
+        }
         let is_current = |round: &&mut Round| round.ballot == ballot && round.epoch == cx.epoch;
-        let Some(round) = self.round.as_mut().filter(is_current).filter(|_| cx.view.is_member(from)) else {
+        let Some(round) = self.round.as_mut().filter(is_current) else {
             return;
         };
         let has_accepted = votes.accepted.as_ref().is_some_and(|(accepted, _)| *accepted == ballot);
@@ -158,6 +168,7 @@ impl Agreement {
             self.chosen = Some(round.value);
             return true;
         }
+        // A value that an acceptor has reported may have been chosen, so it takes the place of this node's own.
         match round.latest.take().map(|(_, latest)| latest) {
             Some(latest) if latest.view.epoch > cx.view.epoch => round.value = latest,
             // This node's view is a rival of the agreed one, and only a later view can replace it.
@@ -191,7 +202,7 @@ impl Agreement {
 
     /// Notes whether this store replaces one that may have voted.
     pub(crate) fn standing_changed(&mut self, cx: &mut Ctx) {
-        let is_replacement = cx.is_member() && !cx.standing.is_full && !cx.standing.is_founding;
+        let is_replacement = cx.is_member() && !cx.standing.is_caught_up && !cx.standing.is_bootstrapping;
         if is_replacement && !std::mem::replace(&mut self.votes.has_forgotten, true) {
             self.write_votes(cx);
         }
@@ -217,7 +228,7 @@ impl Agreement {
     fn is_unsettled(&self, cx: &Ctx) -> bool {
         let is_ahead =
             self.votes.accepted.as_ref().is_some_and(|(_, value)| value.view.epoch > cx.view.epoch);
-        cx.is_member() && (is_ahead || (self.votes.has_forgotten && cx.standing.is_full))
+        cx.is_member() && (is_ahead || (self.votes.has_forgotten && cx.standing.is_caught_up))
     }
 
     pub(crate) fn schedule_settling(&mut self, cx: &mut Ctx) {
@@ -239,10 +250,11 @@ impl Round {
         cx.view.members.iter().map(|member| member.node).filter(|node| !self.voters.contains_key(node))
     }
 
-    /// A loss that was accepted outside a change concerns only state transfer.
+    /// The members whose votes are not needed. A loss that was accepted outside a change concerns only state transfer.
     fn forsaken(&self, cx: &Ctx) -> Vec<NodeId> {
-        let accepted = cx.view.next.iter().flat_map(|_| cx.forsaken_for(cx.config.node));
-        accepted.chain(self.lost.iter().copied()).collect()
+        let mut forsaken = if cx.view.next.is_some() { cx.forsaken_for(cx.config.node) } else { Vec::new() };
+        forsaken.extend(&self.lost);
+        forsaken
     }
 
     /// A majority of members that remember their votes, or all members that are not forsaken.
@@ -263,7 +275,7 @@ impl Round {
 
     fn send(&mut self, cx: &mut Ctx, peers: &Peers) {
         self.sent = self.sent.saturating_add(1);
-        let value = self.is_accepting.then(|| self.value.clone());
+        let value = if self.is_accepting { Some(self.value.clone()) } else { None };
         for node in self.missing(cx).filter(|node| !peers.is_older(*node)).collect::<Vec<_>>() {
             cx.send_control(node, Control::Propose { ballot: self.ballot, value: value.clone() });
         }
@@ -272,7 +284,8 @@ impl Round {
 
 /// The view that replaces all rivals of this one. A change without a plan is aborted.
 pub(crate) fn renumbered(PlannedView { view, plan }: PlannedView) -> PlannedView {
-    PlannedView { view: View { next: view.next.clone().filter(|_| plan.is_some()), ..view.abort() }, plan }
+    let next = if plan.is_some() { view.next.clone() } else { None };
+    PlannedView { view: View { next, ..view.abort() }, plan }
 }
 
 /// How many requests a member must leave unanswered before it is reported as silent.

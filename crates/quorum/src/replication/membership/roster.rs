@@ -23,7 +23,7 @@ pub(crate) fn recognise(cx: &mut Ctx, from: NodeId, store: StoreId, body: Option
         }
         None => {
             cx.roster.note(from, 0, store);
-            cx.outbox.fence = cx.write_roster();
+            cx.outbox.epoch_batch = cx.write_roster();
             true
         }
     }
@@ -79,7 +79,13 @@ pub(crate) fn next_generation(cx: &mut Ctx, after: u32) {
     let generation = after.max(cx.standing.generation).saturating_add(1);
     // Its records may have been deleted elsewhere, and their tombstones purged.
     let leftovers = Leftovers::Everything;
-    cx.standing = Standing { is_full: false, is_founding: false, filled: 0, generation, leftovers };
+    cx.standing = Standing {
+        is_caught_up: false,
+        is_bootstrapping: false,
+        transferred_epoch: 0,
+        generation,
+        leftovers,
+    };
     cx.roster.note(cx.config.node, generation, cx.store);
     cx.write_standing();
 }

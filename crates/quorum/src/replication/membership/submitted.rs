@@ -9,6 +9,8 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::Membership;
 use crate::replication::context::Ctx;
 use crate::replication::peers::Peers;
+#[cfg(feature = "driver")]
+use crate::types::error::Error;
 use crate::types::view::View;
 use crate::types::wire::put_view;
 
@@ -109,7 +111,9 @@ impl Submitted {
 impl Membership {
     /// Works on the earliest submitted view that can follow the current one. Returns it if it needs no agreement.
     pub(super) fn poll_submitted(&mut self, cx: &mut Ctx, peers: &Peers) -> Option<View> {
-        self.submitted.deadline().filter(|at| *at <= cx.now)?;
+        if self.submitted.deadline()? > cx.now {
+            return None;
+        }
         self.submitted.poll_at = cx.now + cx.config.resend_after;
         for view in &self.submitted.views {
             let relation = relation(cx, view);
@@ -144,9 +148,9 @@ impl Membership {
         peers: &Peers,
         view: &View,
         waited: std::time::Duration,
-    ) -> Option<Result<(), crate::types::error::Error>> {
+    ) -> Option<Result<(), Error>> {
         let Submitted { views, adopted, .. } = &self.submitted;
-        let invalid = |reason| Some(Err(crate::types::error::Error::Invalid { field: "view", reason }));
+        let invalid = |reason| Some(Err(Error::Invalid { field: "view", reason }));
         let is_queued = views.contains(view);
         if view.epoch > cx.view.epoch && !is_queued {
             return invalid(self.submitted.check(cx, view).err().unwrap_or(SUPERSEDED));
@@ -164,17 +168,14 @@ impl Membership {
                 return Some(Ok(()));
             }
             let (acked, needed) = self.agreement.tally(cx);
-            return (waited >= AGREEMENT_WAIT)
-                .then_some(Err(crate::types::error::Error::Indeterminate { acked, needed }));
+            return (waited >= AGREEMENT_WAIT).then_some(Err(Error::Indeterminate { acked, needed }));
         }
         let mut members = view.members.iter().map(|member| member.node);
         let agrees = |node: &quorate_core::NodeId| *node == cx.config.node || peers.agrees(*node, view.epoch);
         if *view != cx.view || members.clone().filter(agrees).count() > view.members.len() / 2 {
             return Some(Ok(()));
         }
-        let rival = members.find_map(|peer| {
-            Some(crate::types::error::Error::Mismatch { peer, field: peers.rejected(peer)? })
-        });
+        let rival = members.find_map(|peer| Some(Error::Mismatch { peer, field: peers.rejected(peer)? }));
         (waited >= ADOPTION_WAIT).then(|| rival.map_or(Ok(()), Err))
     }
 }

@@ -9,7 +9,7 @@ use crate::types::io::STATE_ADDRESSES;
 use crate::types::view::View;
 
 impl Addresses {
-    /// Those of this node and of the view's nodes.
+    /// The addresses of this node and of the view's nodes.
     pub(crate) fn of_view(&self, cx: &Ctx) -> Self {
         let is_listed = |node: NodeId| node == cx.config.node || cx.view.member(node).is_some();
         Self(
@@ -21,7 +21,7 @@ impl Addresses {
         )
     }
 
-    /// Those to send to a peer. One that is not in the view also gets the other such nodes, which it may want to add.
+    /// The addresses to send to a peer. A peer outside the view also gets those of the other outsiders, which it may want to add.
     pub(crate) fn for_peer(&self, cx: &Ctx, peer: NodeId) -> Self {
         let mut addresses = self.of_view(cx);
         if cx.view.member(peer).is_none() {
@@ -43,7 +43,7 @@ impl Addresses {
         self.0.iter().rev().filter(move |(node, _)| is_outside(**node))
     }
 
-    /// A peer's own address replaces a known one. One that it passes on does if it is newer.
+    /// Merges a peer's list. The peer's own address always replaces the known one, and another node's does if it is newer.
     pub(crate) fn learn(&mut self, cx: &mut Ctx, from: NodeId, theirs: &Self) {
         let mut is_news = false;
         for (node, (version, address)) in theirs.0.iter().filter(|(node, _)| **node != cx.config.node) {

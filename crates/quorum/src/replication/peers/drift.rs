@@ -71,7 +71,7 @@ impl Peers {
             self.drift.behind.insert(peer, measurement);
         }
         let is_ahead_of_most = leads.len() * 2 > compared;
-        self.drift.ahead = leads.into_iter().min().filter(|_| is_ahead_of_most);
+        self.drift.ahead = if is_ahead_of_most { leads.into_iter().min() } else { None };
     }
 }
 

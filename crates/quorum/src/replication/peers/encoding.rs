@@ -50,7 +50,7 @@ impl Peers {
             return Some(false);
         }
         // A new cluster accepts no write until its members have met.
-        let is_new = cx.standing.is_founding && !cx.has_cluster() && self.marks.cluster.is_empty();
+        let is_new = cx.standing.is_bootstrapping && !cx.has_cluster() && self.marks.cluster.is_empty();
         let is_open = self.is_starting() || (is_new && !self.encoding.has_switched);
         (!is_open).then_some(self.encoding.has_switched)
     }

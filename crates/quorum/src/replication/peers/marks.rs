@@ -21,9 +21,11 @@ use crate::types::wire::{put_list, put_nodes, read_nodes};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Marks {
+    /// This node's latest durable mark.
     durable: Option<Mark>,
     /// The latest process incarnations and their final counters, oldest first.
     history: Vec<(BootId, u64)>,
+    /// The latest mark that each peer has announced.
     peers: BTreeMap<NodeId, Mark>,
     /// Until the node has caught up: the store hashes of the first cluster that it met, so that it joins no other.
     pub(super) cluster: Vec<u64>,
@@ -80,6 +82,7 @@ impl Marks {
         self.peers.get(&peer).copied()
     }
 
+    /// Whether this storage has been in the state that the mark names. A mark from before the remembered history passes.
     fn has_reached(&self, mark: Mark) -> bool {
         let is_forgotten = self.history.len() == HISTORY_MAX && mark.counter <= self.history[0].1;
         is_forgotten || self.history.iter().any(|(boot, last)| *boot == mark.boot && mark.counter <= *last)
@@ -129,7 +132,9 @@ impl Peers {
     /// Pings a peer if large messages to it are in flight on this lane. Returns whether there are any.
     pub(crate) fn probe(&mut self, cx: &mut Ctx, to: NodeId, urgency: Urgency) -> bool {
         let last = self.links.get(&to).and_then(|link| link.flight.last(urgency));
-        last.inspect(|sequence| self.send_ping(cx, to, *sequence, urgency)).is_some()
+        let Some(sequence) = last else { return false };
+        self.send_ping(cx, to, sequence, urgency);
+        true
     }
 
     fn send_ping(&mut self, cx: &mut Ctx, to: NodeId, sequence: u64, urgency: Urgency) {
@@ -143,7 +148,7 @@ impl Peers {
         if !is_verified {
             self.greet(cx, from);
         }
-        let mark = ping.mark.filter(|_| is_verified);
+        let mark = if is_verified { ping.mark } else { None };
         let is_news = |mark: &Mark| {
             self.marks.of(from).is_none_or(|known| {
                 known.store != mark.store
@@ -159,7 +164,10 @@ impl Peers {
     }
 
     pub(crate) fn pong_received(&mut self, cx: &Ctx, from: NodeId, ping: Ping) {
-        let Some(link) = self.links.get_mut(&from).filter(|_| ping.boot == cx.boot) else { return };
+        if ping.boot != cx.boot {
+            return;
+        }
+        let Some(link) = self.links.get_mut(&from) else { return };
         link.flight.arrived(ping.sequence, ping.urgency);
         link.acknowledged = link.acknowledged.max(ping.mark.map_or(0, |mark| mark.counter));
     }

@@ -52,7 +52,9 @@ impl Origin {
         if !cx.has_cluster() || cx.roster.known(peer).is_none() {
             stores.extend(self.0.iter().map(|store| !store));
             // A node that has caught up belongs to the new cluster, which rejects the old one.
-            stores.extend(self.0.iter().filter(|_| cx.standing.filled == 0));
+            if cx.standing.transferred_epoch == 0 {
+                stores.extend(&self.0);
+            }
         }
         let mut seen = BTreeSet::new();
         stores.retain(|store| seen.insert(*store));

@@ -1,4 +1,7 @@
-//! Computes the reply and the new record for each kind of job.
+//! Computes the answer and the new record for each kind of job. These are the replica's protocol rules.
+//!
+//! A write is a merge, never an overwrite: the result does not depend on the order of the writes, or on repeats. Coordinators, read
+//! repair, hints and anti-entropy can therefore all send records at any time.
 
 use bytes::Bytes;
 use quorate_causality::{DottedSet, Error as ClockError, VersionVector};
@@ -16,8 +19,8 @@ use crate::types::io::Event;
 use crate::types::keyspace::{Manner, merge_all};
 use crate::types::message::{Answer, Ask, CallId};
 use crate::types::record::{
-    Acceptor, Latest, Proposal, Record, Sibling, Tagged, Takeover, digest, living, read_proposal, write_id,
-    writes,
+    Acceptor, Latest, Proposal, Record, Sibling, Tagged, Takeover, digest, read_proposal, visible_siblings,
+    write_id, write_ids,
 };
 use crate::types::version::Ordinal;
 
@@ -62,6 +65,7 @@ impl Replica {
             return Err(Refusal::Manner(other));
         }
         match job {
+            // Veto the purge of a tombstone that this replica has not held for long enough.
             Job::Request { call, .. }
                 if call.attempt >= CallId::PURGE_ATTEMPT
                     && held.traits().tombstone.is_some()
@@ -199,6 +203,7 @@ impl Replica {
             Record::Register(tagged) if !cx.ordinals.observe(tagged.tag) => return Err(Refusal::Malformed),
             _ => {}
         }
+        // These modes have a total order of versions, so the greater record replaces the other whole.
         if let Manner::LastWriter | Manner::Register = manner {
             let empty = Record::empty(manner);
             let record = record.unwrap_or(&empty);
@@ -224,8 +229,11 @@ impl Replica {
         }
         let mut merged = record.cloned().unwrap_or_else(|| Record::empty(manner));
         // The other replica may leave with the only copy of a chosen value, so a higher promise must not keep it out.
-        let is_late = source == Source::Coordinator;
-        if !merged.merge(&other, if is_late { Takeover::Late } else { Takeover::Whole })? {
+        let takeover = match source {
+            Source::Coordinator => Takeover::Late,
+            Source::Replica => Takeover::Whole,
+        };
+        if !merged.merge(&other, takeover)? {
             return Ok((Answer::Done, None));
         }
         let change = if merged == other { Change::encoded(other, bytes) } else { Change::to(merged) };
@@ -252,8 +260,8 @@ impl Replica {
         };
         // An old dependency may have been purged. The sibling still names it, and its readers look for it.
         let is_old = cx.purge_cutoff().is_some_and(|before| sibling.dependencies.is_before(key, before));
-        if let Some(seen) = sibling.dependencies.seen(key).filter(|_| !is_old) {
-            if !record.unwrap_or(&Record::empty(manner)).has(&seen) {
+        if let Some(seen) = sibling.dependencies.seen(key) {
+            if !is_old && !record.unwrap_or(&Record::empty(manner)).has(&seen) {
                 return Err(Refusal::Behind);
             }
         }
@@ -269,14 +277,16 @@ impl Replica {
         if let (Some(merge), Some(value)) = (merge, &sibling.value) {
             // Merging the unseen siblings into the write loses nothing, and leaves at most one sibling per concurrently
             // writing replica.
-            let living = living(&set);
+            let visible = visible_siblings(&set);
             let unseen = set.iter().filter(|(dot, _)| !context.contains(*dot)).map(|(_, other)| other);
-            let unseen = unseen.filter(|other| living.iter().any(|alive| std::ptr::eq(*alive, *other)));
+            let unseen = unseen.filter(|other| visible.iter().any(|shown| std::ptr::eq(*shown, *other)));
             let unseen: Vec<&Sibling> = unseen.collect();
             match merge_all(merge, value, unseen.iter().filter_map(|other| other.value.as_ref())) {
                 Some(joined) => {
                     sibling.value = Some(joined);
-                    unseen.iter().for_each(|other| sibling.dependencies.merge(&other.dependencies));
+                    for other in &unseen {
+                        sibling.dependencies.merge(&other.dependencies);
+                    }
                     context.merge(set.context()).map_err(|_| Refusal::TooLarge)?;
                 }
                 None => cx.event(Event::Unmerged { key: key.clone() }),
@@ -285,7 +295,7 @@ impl Replica {
         // The context covers versions from other replicas, and the local ones that the write replaces.
         let read = Sibling { replaced: std::mem::take(&mut sibling.replaced), ..Sibling::default() };
         let replaced = set.iter().filter(|(dot, _)| context.contains(*dot)).map(|(_, other)| other);
-        sibling.replaced = writes(&replaced.chain([&read]).collect::<Vec<_>>());
+        sibling.replaced = write_ids(&replaced.chain([&read]).collect::<Vec<_>>());
         set.put(&context, actor, sibling).map_err(|error| match error {
             ClockError::ActorReused { .. } => Refusal::Context,
             _ => Refusal::TooLarge,
@@ -316,8 +326,7 @@ fn update(
         return Err(Refusal::Keyspace);
     }
     // A joining replica may lack the record, and would write in a generation that the others have compacted.
-    let (_, is_current) = cx.owns(key);
-    if !is_current {
+    if !cx.is_current_replica(key) {
         return Err(Refusal::NotOwner);
     }
     let mut state = match record {
@@ -336,7 +345,7 @@ fn update(
     Ok((Answer::Record(Some(bytes.clone())), Some(Change::encoded(record, bytes))))
 }
 
-/// Promises a ballot, unless a higher one was promised.
+/// Paxos phase 1: promises a ballot, unless a higher one was promised.
 fn prepare(cx: &mut Ctx, mut acceptor: Acceptor, bytes: Option<&Bytes>, ballot: Ordinal) -> Applied {
     if !cx.ordinals.observe(ballot) {
         return Err(Refusal::Malformed);
@@ -354,7 +363,7 @@ fn prepare(cx: &mut Ctx, mut acceptor: Acceptor, bytes: Option<&Bytes>, ballot: 
     Ok((Answer::Promised(Some(bytes.clone())), Some(Change::encoded(record, bytes))))
 }
 
-/// Accepts a value, unless a higher ballot was promised.
+/// Paxos phase 2: accepts a value, unless a higher ballot was promised.
 fn accept(cx: &mut Ctx, mut acceptor: Acceptor, proposal: &Bytes, promise: Option<Ordinal>) -> Applied {
     if proposal.len() > cx.config.record_bytes_max {
         return Err(Refusal::TooLarge);

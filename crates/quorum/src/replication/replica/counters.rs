@@ -22,8 +22,16 @@ pub(crate) struct Counters {
     counted: u64,
 }
 
+/// The counters that share the metadata entry [`STATE_DOTS`].
+#[derive(Default)]
+pub(crate) struct DotsEntry {
+    pub(crate) incarnation: u32,
+    pub(crate) purged_dots: u64,
+    pub(crate) batches: u64,
+}
+
 impl Counters {
-    pub(crate) fn new(floor: u64, (incarnation, purged_dots, batches): (u32, u64, u64)) -> Self {
+    pub(crate) fn new(floor: u64, DotsEntry { incarnation, purged_dots, batches }: DotsEntry) -> Self {
         Self { floor, incarnation, purged_dots, batches, counted: 0 }
     }
 
@@ -31,6 +39,7 @@ impl Counters {
         self.batches
     }
 
+    /// The ID under which this store assigns dots.
     pub(crate) fn actor(&self, store: StoreId) -> StoreId {
         if self.incarnation == 0 {
             return store;

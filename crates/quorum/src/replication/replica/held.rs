@@ -1,3 +1,5 @@
+//! A record in memory, while jobs work on it or its changes are not durable yet.
+
 use bytes::Bytes;
 
 use crate::types::error::Refusal;
@@ -15,8 +17,9 @@ pub(super) struct Held {
     pub(super) record: Option<Record>,
     traits: Option<Traits>,
     pub(super) is_damaged: bool,
+    /// The batch with the record's last change; zero if it has not changed since it was loaded.
     pub(super) sequence: u64,
-    /// As in [`Stored`].
+    /// The local write time, as in [`Stored`].
     pub(super) written: u32,
 }
 

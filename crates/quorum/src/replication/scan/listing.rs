@@ -90,8 +90,10 @@ impl Scans {
 
     pub(crate) fn listed(&mut self, cx: &Ctx, from: NodeId, epoch: Epoch, listed: Listed) {
         let id = listed.id;
-        let is_current = epoch == cx.epoch && cx.view.is_member(from);
-        let Some(listing) = self.running.get_mut(&id).filter(|_| is_current) else { return };
+        if epoch != cx.epoch || !cx.view.is_member(from) {
+            return;
+        }
+        let Some(listing) = self.running.get_mut(&id) else { return };
         if std::mem::replace(&mut listing.epoch, epoch) != epoch {
             listing.answers.clear();
         }

@@ -172,7 +172,9 @@ impl Control {
 
 impl Ballot {
     fn encode(self, out: &mut BytesMut) {
-        [self.epoch, self.round, self.nonce].into_iter().for_each(|number| out.put_u64_le(number));
+        out.put_u64_le(self.epoch);
+        out.put_u64_le(self.round);
+        out.put_u64_le(self.nonce);
     }
 
     fn decode(reader: &mut Reader) -> Result<Self, WireError> {

@@ -14,9 +14,13 @@ pub(crate) struct Losses(pub(crate) Vec<Loss>);
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Loss {
+    /// The node on which the operator accepted the loss.
     pub(crate) by: NodeId,
+    /// The view epoch at that time.
     pub(crate) epoch: u64,
+    /// The roster at that time.
     pub(crate) stores: Roster,
+    /// The nodes that need not be waited for.
     pub(crate) forsaken: Vec<NodeId>,
 }
 

@@ -187,7 +187,7 @@ mod tests {
             owners.current.iter().all(|member| {
                 let tally = Tally::new(owners, level, member.zone, Epoch::default(), 0);
                 let is_up = |node: NodeId| failed >> (node.get() - 1) & 1 == 0;
-                tally.short(is_up).is_none()
+                tally.shortfall(is_up).is_none()
             })
         };
         let all_met = |failures: usize| {

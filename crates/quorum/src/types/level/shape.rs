@@ -1,3 +1,5 @@
+//! How a key's replicas are spread over zones and hosts.
+
 use std::collections::BTreeMap;
 
 use crate::types::view::{Member, Zone};

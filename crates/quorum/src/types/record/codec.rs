@@ -1,3 +1,5 @@
+//! The encoding of a record, which is both stored and sent.
+
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_causality::{DottedSet, HybridStamp};
 use quorate_core::{StoreId, Time};
@@ -5,7 +7,7 @@ use quorate_storage::error::WireError;
 use quorate_storage::internal::wire::Reader;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::doubles::REPLACED_MAX;
+use super::duplicates::REPLACED_MAX;
 use super::{Acceptor, Latest, Proposal, Record, Sibling, Tagged};
 use crate::types::crdt::State;
 use crate::types::keyspace::Manner;

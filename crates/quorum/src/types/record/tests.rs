@@ -5,9 +5,9 @@ use quorate_core::StoreId;
 use quorate_storage::{Key, KeyspaceId};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::doubles::name;
+use super::duplicates::id_from_hash;
 use super::*;
-use crate::types::session::Settled;
+use crate::types::session::Durability;
 
 fn ordinal(counter: u64, store: u128) -> Ordinal {
     Ordinal { counter, store: StoreId::new(store) }
@@ -21,7 +21,7 @@ fn dependencies(count: u64) -> Dependencies {
     let mut dependencies = Dependencies::default();
     for at in 0..count {
         let key = Key::new(KeyspaceId::new(1), Bytes::copy_from_slice(&at.to_le_bytes()));
-        dependencies.add(&key, &Seen::Stamp(stamp(at + 1, 1)), Settled::Quorum, 7);
+        dependencies.add(&key, &Seen::Stamp(stamp(at + 1, 1)), Durability::Quorum, 7);
     }
     dependencies
 }
@@ -204,15 +204,15 @@ fn a_duplicate_of_a_replaced_write_does_not_reappear() {
 #[test]
 fn a_duplicated_write_is_remembered_longest() {
     let sibling = |write, replaced| Sibling { write, replaced, ..Sibling::default() };
-    let doubled = name(700, true);
+    let doubled = id_from_hash(700, true);
     let mut replaced = vec![];
     for count in 1..200 {
-        let single = sibling(name(1_000 + 2 * count, false), replaced);
+        let single = sibling(id_from_hash(1_000 + 2 * count, false), replaced);
         // Another replica's dot shows that a second one was asked.
-        let other = (count == 1).then(|| sibling(doubled, vec![name(700, false)]));
-        replaced = writes(&[&single].into_iter().chain(&other).collect::<Vec<_>>());
+        let other = (count == 1).then(|| sibling(doubled, vec![id_from_hash(700, false)]));
+        replaced = write_ids(&[&single].into_iter().chain(&other).collect::<Vec<_>>());
         assert!(replaced.contains(&doubled), "forgotten after {count} writes");
-        assert!(!replaced.contains(&name(700, false)));
+        assert!(!replaced.contains(&id_from_hash(700, false)));
     }
     assert!(replaced.len() < 20, "{} names", replaced.len());
 }

@@ -1,3 +1,5 @@
+//! The encoding of a causal context, which a client passes from a read to its next write.
+
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_causality::{HybridStamp, VersionVector};
 use quorate_core::StoreId;

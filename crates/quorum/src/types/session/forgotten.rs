@@ -1,3 +1,5 @@
+//! The keys that a full session token has evicted.
+
 use bytes::{BufMut, BytesMut};
 use quorate_storage::error::WireError;
 use quorate_storage::internal::wire::Reader;

@@ -1,3 +1,5 @@
+//! The version of one key in a session token.
+
 use std::fmt;
 
 use quorate_core::StoreId;

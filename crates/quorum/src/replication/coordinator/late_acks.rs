@@ -18,9 +18,9 @@ use crate::types::view::Owners;
 
 /// Versions that not all replicas are known to hold, by operation number.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Spread {
+pub(super) struct LateAcks {
     versions: BTreeMap<u64, Version>,
-    /// The latest operation on each key.
+    /// The number of the latest operation on each key, by the key's hash.
     latest: BTreeMap<u64, u64>,
 }
 
@@ -33,10 +33,11 @@ struct Version {
     owners: Owners,
     epoch: Epoch,
     attempt: u32,
-    has_it: Vec<NodeId>,
+    /// The replicas that are known to hold the version.
+    holders: Vec<NodeId>,
 }
 
-impl Spread {
+impl LateAcks {
     fn insert(&mut self, number: u64, version: Version) {
         if let Some(earlier) = self.latest.insert(hash(&version.key), number) {
             self.versions.remove(&earlier);
@@ -52,25 +53,23 @@ impl Spread {
     /// Handles a reply to a finished operation.
     pub(super) fn answered(&mut self, Reply { from, epoch, call, .. }: Reply, answer: &Answer) {
         let Some(version) = self.versions.get_mut(&call.operation) else { return };
-        let has_it = match (answer, version.digest) {
+        let has_version = match (answer, version.digest) {
             (Answer::Done, None) => true,
             (Answer::Digest(found), Some(wanted)) => *found == wanted,
             (Answer::Record(found), Some(wanted)) => digest(found.as_ref()) == wanted,
             _ => false,
         };
-        if has_it
-            && (epoch, call.attempt) == (version.epoch, version.attempt)
-            && !version.has_it.contains(&from)
-        {
-            version.has_it.push(from);
+        let is_same_round = epoch == version.epoch && call.attempt == version.attempt;
+        if has_version && is_same_round && !version.holders.contains(&from) {
+            version.holders.push(from);
         }
     }
 }
 
 impl Coordinator {
     /// Tracks a version that a session has read or written. `digest` is that of the record read.
-    pub(super) fn follow_spread(&mut self, pending: &Pending, seen: &Seen, digest: Option<u128>) {
-        let has_it = match (&pending.phase, digest) {
+    pub(super) fn track_late_acks(&mut self, pending: &Pending, seen: &Seen, digest: Option<u128>) {
+        let holders = match (&pending.phase, digest) {
             (Phase::Read { replies, .. }, Some(digest)) => {
                 replies.iter().filter(|(_, reply)| reply.digest == digest).map(|(node, _)| *node).collect()
             }
@@ -86,18 +85,18 @@ impl Coordinator {
             owners: pending.owners.clone(),
             epoch: pending.epoch,
             attempt: pending.attempt,
-            has_it,
+            holders,
         };
-        self.spread.insert(pending.number, version);
+        self.late_acks.insert(pending.number, version);
     }
 
     /// Updates a token with the acknowledgements that arrived since its last operation.
     pub(super) fn settle_session(&self, cx: &Ctx, token: &mut Token) {
-        let spread = &self.spread;
+        let late_acks = &self.late_acks;
         for key in token.dependencies.keys() {
-            let version = spread.latest.get(&key).and_then(|number| spread.versions.get(number));
+            let version = late_acks.latest.get(&key).and_then(|number| late_acks.versions.get(number));
             if let Some(version) = version.filter(|version| version.epoch == cx.epoch) {
-                let settled = durability(cx, &version.owners, |node| version.has_it.contains(&node));
+                let settled = durability(cx, &version.owners, |node| version.holders.contains(&node));
                 token.dependencies.settle(&version.key, &version.seen, settled);
             }
         }
