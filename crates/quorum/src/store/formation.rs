@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::BytesMut;
 use futures_util::future::{Either, select};
-use quorate_core::NodeId;
+use quorate_core::{Backoff, NodeId};
 use quorate_driver::network::Network;
 use quorate_driver::seed::{ADDRESSES_MAX, Findings, Listed, Obstacle, meet};
 use quorate_storage::error::{StartError, WireError};
@@ -120,7 +120,7 @@ pub(super) async fn find_cluster(
 pub(super) async fn keep_in_touch(transport: Arc<dyn Transport>, protocol: ProtocolId, seed: Seed) {
     let transport = &*transport;
     let mut listed = Listed::default();
-    let mut pause = seed.interval;
+    let mut backoff = Backoff::doubling(seed.interval, seed.interval * SLOWDOWN_MAX);
     let contact = |node| {
         ask_for_view(transport, protocol, node);
         ready(Ok::<_, Infallible>(Introduction::default()))
@@ -129,10 +129,9 @@ pub(super) async fn keep_in_touch(transport: Arc<dyn Transport>, protocol: Proto
         let meet = |address: String| async move { meet(transport, &address, contact).await };
         let findings = listed.search(transport, &seed.addresses, seed.stale_max, meet).await;
         if findings.own_address().is_none() {
-            pause = seed.interval;
+            backoff.reset();
         }
-        sleep(pause).await;
-        pause = (pause * 2).min(seed.interval * SLOWDOWN_MAX);
+        sleep(backoff.next_pause()).await;
     }
 }
 

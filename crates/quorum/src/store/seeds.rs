@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::{NodeId, StoreId};
+use quorate_core::{Backoff, NodeId, StoreId};
 use quorate_driver::network::Network;
 use quorate_driver::seed::require_dial;
 use quorate_storage::error::{StartError, WireError};
@@ -183,10 +183,9 @@ impl AddressBook {
         for seed in seeds {
             let transport = Arc::clone(&transport);
             dialling.spawn(async move {
-                let mut pause = RETRY;
+                let mut backoff = Backoff::doubling(RETRY, RETRY_MAX);
                 while seek(&*transport, protocol, &seed).await.is_err() {
-                    sleep(pause).await;
-                    pause = (pause * 2).min(RETRY_MAX);
+                    sleep(backoff.next_pause()).await;
                 }
             });
         }

@@ -2,6 +2,7 @@ use std::time::Duration;
 
 #[cfg(feature = "serde")]
 use quorate_core::config::duration;
+use quorate_core::internal::seed::{INTERVAL, SIZE, STALE_MAX, split_addresses};
 use quorate_core::{Checkable, InvalidConfig};
 use quorate_storage::internal::config::{Broken, first_broken};
 
@@ -51,10 +52,8 @@ impl Seed {
     /// Uses a name that resolves to all processes, such as `users.example.org:7000`, or several names or addresses that are
     /// separated by commas or white space. A new cluster waits for `size` processes.
     pub fn new(seed: impl AsRef<str>, size: usize) -> Self {
-        let parts = seed.as_ref().split(|letter: char| letter == ',' || letter.is_whitespace());
-        let addresses =
-            parts.map(|part| part.trim_matches(['"', '\'', '\u{feff}'])).filter(|part| !part.is_empty());
-        Self { addresses: addresses.map(str::to_owned).collect(), size, ..Self::default() }
+        let addresses = split_addresses(seed.as_ref()).map(str::to_owned).collect();
+        Self { addresses, size, ..Self::default() }
     }
 
     pub(crate) fn validate(&self) -> Result<(), Broken> {
@@ -80,10 +79,10 @@ impl Default for Seed {
     fn default() -> Self {
         Self {
             addresses: Vec::new(),
-            size: 3,
+            size: SIZE,
             may_bootstrap: true,
-            stale_max: Duration::from_secs(30),
-            interval: Duration::from_secs(1),
+            stale_max: STALE_MAX,
+            interval: INTERVAL,
             timeout: Duration::from_secs(600),
         }
     }

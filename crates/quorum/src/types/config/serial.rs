@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_core::NodeId;
 use quorate_core::config::duration::option as duration;
+use quorate_core::{NodeId, serde_config};
 use quorate_storage::KeyspaceId;
 use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -14,60 +14,33 @@ use crate::types::crdt::DataType;
 use crate::types::keyspace::{Keyspace, Kind, Manner};
 use crate::types::view::View;
 
-macro_rules! optional_fields {
-    ($($(#[$attribute:meta])* $name:ident: $type:ty,)*) => {
-        #[derive(Deserialize, Serialize)]
-        #[serde(rename = "Config", deny_unknown_fields)]
-        struct Fields {
-            node: NodeId,
-            view: View,
-            $(#[serde(default)] $(#[$attribute])* $name: Option<$type>,)*
-        }
-
-        /// `strategy` is code, so it is left out.
-        impl Serialize for Config {
-            fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-                let Self { node, view, strategy: _, $($name,)* } = self.clone();
-                Fields { node, view, $($name: Some($name),)* }.serialize(serializer)
-            }
-        }
-
-        /// `node` and `view` are required. Missing fields and `strategy` are as in [`Config::new`].
-        impl<'de> Deserialize<'de> for Config {
-            fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-                let fields = Fields::deserialize(deserializer)?;
-                let default = Self::new(fields.node, fields.view);
-                Ok(Self { $($name: fields.$name.unwrap_or(default.$name),)* ..default })
-            }
-        }
-    };
-}
-
-optional_fields! {
-    start: Start,
-    #[serde(deserialize_with = "keyspaces::deserialize")]
-    keyspaces: BTreeMap<KeyspaceId, Keyspace>,
-    repair: Repair,
-    hand_off: HandOff,
-    hints: HintLimits,
-    ask: AskFirst,
-    #[serde(with = "duration")]
-    resend_after: Duration,
-    #[serde(with = "duration")]
-    operation_max: Duration,
-    operations_max: usize,
-    requests_max: usize,
-    value_bytes_max: usize,
-    record_bytes_max: usize,
-    siblings_max: usize,
-    #[serde(with = "duration")]
-    drift_max: Duration,
-    #[serde(with = "nullable")]
-    anti_entropy: Option<AntiEntropy>,
-    #[serde(with = "duration")]
-    tombstones_after: Duration,
-    fill_bytes_per_second: u64,
-    fill_bytes_max: u32,
+serde_config! {
+    Config::new(node: NodeId, view: View) except { strategy } {
+        start: Start,
+        #[serde(deserialize_with = "keyspaces::deserialize")]
+        keyspaces: BTreeMap<KeyspaceId, Keyspace>,
+        repair: Repair,
+        hand_off: HandOff,
+        hints: HintLimits,
+        ask: AskFirst,
+        #[serde(with = "duration")]
+        resend_after: Duration,
+        #[serde(with = "duration")]
+        operation_max: Duration,
+        operations_max: usize,
+        requests_max: usize,
+        value_bytes_max: usize,
+        record_bytes_max: usize,
+        siblings_max: usize,
+        #[serde(with = "duration")]
+        drift_max: Duration,
+        #[serde(with = "nullable")]
+        anti_entropy: Option<AntiEntropy>,
+        #[serde(with = "duration")]
+        tombstones_after: Duration,
+        fill_bytes_per_second: u64,
+        fill_bytes_max: u32,
+    }
 }
 
 /// Accepts a keyspace's name in place of its ID.

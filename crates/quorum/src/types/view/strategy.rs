@@ -1,5 +1,6 @@
 use std::cmp::Reverse;
 
+use quorate_core::internal::splitmix;
 use quorate_core::{NodeId, Placement};
 use quorate_storage::Key;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -119,8 +120,9 @@ impl Strategy for ZonedRendezvous {
         }
         let hash = xxh3_64_with_seed(&key.bytes, u64::from(key.keyspace.get()));
         // A member's rank: the replicas in its zone, whether its host has one, and then its score.
-        let rank =
-            |member: &Member| (0_usize, false, Reverse(mix(hash ^ mix(member.node.get()))), member.node);
+        let rank = |member: &Member| {
+            (0_usize, false, Reverse(splitmix(hash ^ splitmix(member.node.get()))), member.node)
+        };
         let mut ranked: Vec<_> = members.iter().map(|member| (rank(member), member)).collect();
         for _ in 0..count {
             let Some(best) = (0..ranked.len()).min_by_key(|at| ranked[*at].0) else { return };
@@ -136,11 +138,4 @@ impl Strategy for ZonedRendezvous {
     fn boxed(&self) -> Box<dyn Strategy> {
         Box::new(*self)
     }
-}
-
-/// The last step of splitmix64: every bit of the result depends on every bit of the input.
-fn mix(bits: u64) -> u64 {
-    let bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    bits ^ (bits >> 31)
 }
