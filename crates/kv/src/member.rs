@@ -1,3 +1,5 @@
+//! A replica of the store: a Raft node, the server for remote clients, and the background tasks.
+
 mod clock;
 mod maintenance;
 
@@ -82,11 +84,13 @@ impl Member {
         config.snapshot_bytes_max = u64::MAX;
         config.quarantine = true;
         config.divergence_check_interval.get_or_insert(DIVERGENCE_CHECK_INTERVAL);
-        let may_commit_version = !std::mem::replace(&mut config.manual_version_commit, true);
+        // Raft must not commit the store's version by itself, because that rules out a downgrade. `Maintenance` commits it on demand.
+        let may_commit_version = !config.manual_version_commit;
+        config.manual_version_commit = true;
         #[cfg(feature = "metrics")]
         let store = store.with_metrics(&config);
         let next_expiry = store.next_expiry();
-        let options = store.1;
+        let options = store.options;
         let node = Node::start(config, log, store, transport).await?;
         let advanced =
             if options.has_monotonic_revisions { maintenance::advance_revision(&node).await } else { Ok(()) };

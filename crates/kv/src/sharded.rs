@@ -109,7 +109,8 @@ impl ShardedKv {
     pub async fn scan(&self, keys: impl Into<Keys>, limit: usize) -> Result<Vec<Entry>, Error> {
         let mut rest = Some(keys.into());
         let mut found = Vec::new();
-        while let Some(keys) = rest.take().filter(|_| found.len() < limit) {
+        while found.len() < limit {
+            let Some(keys) = rest else { break };
             let query =
                 Query::Range { keys: keys.clone(), revision: None, limit: (limit - found.len()) as u64 };
             let reply = accepted(self.0.query(keys.start(), StoreQuery(query)).await?)?;

@@ -1,4 +1,7 @@
 //! The replicated state machine.
+//!
+//! From the top: `Machine` adapts it to Raft. `state`, `leases` and `reads` implement the commands and queries on the `rows` of
+//! one ordered map, `tables`. That map is a `buffer` in memory, alone or in front of a file (`disk`).
 
 mod buffer;
 mod damage;
@@ -46,7 +49,10 @@ use crate::types::message::{
 /// Where a [`Member`](crate::Member) keeps its copy of the data. It is the Raft state machine.
 ///
 /// The Raft log makes writes durable in both cases. Members of one cluster may differ, and a backup restores to either.
-pub struct Store(Machine, pub(crate) Options);
+pub struct Store {
+    machine: Machine,
+    pub(crate) options: Options,
+}
 
 /// What a member does for its store.
 #[derive(Clone, Copy, Default)]
@@ -59,6 +65,7 @@ pub(crate) struct Options {
 /// The result of a rewrite of the file, which has started.
 pub(crate) type Rewrite = oneshot::Receiver<io::Result<()>>;
 
+/// The store as a `DiskStateMachine`. It is a private type, so that users cannot call those methods on a [`Store`].
 struct Machine {
     state: State,
     is_restoring: bool,
@@ -117,9 +124,9 @@ impl Store {
         let (disk, digest) = disk::Disk::open(path, cache_bytes).map_err(named)?;
         let is_at_known_path = heals && disk.has_held_data();
         let mut store = Self::on(Tables::on(disk, digest));
-        store.0.is_at_known_path = is_at_known_path;
-        store.0.cache_bytes = cache_bytes as u64;
-        match (store.0.load(), store.0.check_damage()) {
+        store.machine.is_at_known_path = is_at_known_path;
+        store.machine.cache_bytes = cache_bytes as u64;
+        match (store.machine.load(), store.machine.check_damage()) {
             (_, Err(damage)) if !heals => Err(damage),
             (Err(error), Ok(())) => Err(named(error)),
             _ => Ok(store),
@@ -127,19 +134,17 @@ impl Store {
     }
 
     fn on(tables: Tables) -> Self {
-        Self(
-            Machine {
-                state: State::new(tables),
-                is_restoring: false,
-                is_at_known_path: false,
-                cache_bytes: 0,
-                next_expiry: watch::Sender::new(None),
-                rewrite: Mutex::default(),
-                #[cfg(feature = "metrics")]
-                metrics: None,
-            },
-            Options::default(),
-        )
+        let machine = Machine {
+            state: State::new(tables),
+            is_restoring: false,
+            is_at_known_path: false,
+            cache_bytes: 0,
+            next_expiry: watch::Sender::new(None),
+            rewrite: Mutex::default(),
+            #[cfg(feature = "metrics")]
+            metrics: None,
+        };
+        Self { machine, options: Options::default() }
     }
 
     /// Makes revisions, and so fencing tokens, keep growing after a [restore](crate::manual::operations#back-up-and-restore) or a
@@ -150,8 +155,9 @@ impl Store {
     /// already served without this option.
     #[must_use]
     #[doc(alias("bump revision", "mark compacted"))]
-    pub fn with_monotonic_revisions(self) -> Self {
-        Self(self.0, Options { has_monotonic_revisions: true, ..self.1 })
+    pub fn with_monotonic_revisions(mut self) -> Self {
+        self.options.has_monotonic_revisions = true;
+        self
     }
 
     /// Keeps the history for `age`, and drops it soon after. [`Limits::history_bytes_max`](crate::Limits::history_bytes_max) still
@@ -161,8 +167,9 @@ impl Store {
     /// runs release 0.1.2, and none can go back afterwards.
     #[must_use]
     #[doc(alias("retention", "auto compaction", "periodic"))]
-    pub fn with_history_age(self, age: Duration) -> Self {
-        Self(self.0, Options { history_age: Some(age), ..self.1 })
+    pub fn with_history_age(mut self, age: Duration) -> Self {
+        self.options.history_age = Some(age);
+        self
     }
 
     /// Has this member set [`Limits::history_bytes_max`](crate::Limits::history_bytes_max) each time that it becomes the leader.
@@ -170,31 +177,32 @@ impl Store {
     /// Give all members the same value. A limit that is set through a call then lasts only until the next election. As for
     /// [`with_history_age`](Self::with_history_age), no member may run release 0.1.2.
     #[must_use]
-    pub fn with_history_bytes_max(self, bytes: u64) -> Self {
-        Self(self.0, Options { history_bytes_max: Some(bytes), ..self.1 })
+    pub fn with_history_bytes_max(mut self, bytes: u64) -> Self {
+        self.options.history_bytes_max = Some(bytes);
+        self
     }
 
     #[cfg(feature = "metrics")]
     pub(crate) fn with_metrics(mut self, config: &quorate_raft::Config) -> Self {
-        self.0.metrics = Some(metrics::Metrics::new(config));
-        self.0.publish();
+        self.machine.metrics = Some(metrics::Metrics::new(config));
+        self.machine.publish();
         self
     }
 
     pub(crate) fn usage(&self) -> Usage {
-        self.0.state.visible_usage()
+        self.machine.state.visible_usage()
     }
 
     /// Returns `None` in memory. The receiver gets its value before the next command is answered.
     pub(crate) fn request_rewrite(&self) -> Option<oneshot::Receiver<Rewrite>> {
-        self.0.state.tables.database.as_ref()?;
+        self.machine.state.tables.database.as_ref()?;
         let (request, started) = oneshot::channel();
-        *self.0.rewrite_request() = Some(request);
+        *self.machine.rewrite_request() = Some(request);
         Some(started)
     }
 
     pub(crate) fn next_expiry(&self) -> watch::Receiver<Option<Expiry>> {
-        self.0.next_expiry.subscribe()
+        self.machine.next_expiry.subscribe()
     }
 }
 
@@ -232,17 +240,22 @@ impl Machine {
     }
 
     fn load(&mut self) -> io::Result<()> {
-        self.state.load().map(|()| self.publish())
+        self.state.load()?;
+        self.publish();
+        Ok(())
     }
 
-    /// Wakes the member's task only if the next expiry has come closer than that knows.
+    /// Updates the metrics and the next expiry of a lease. It wakes the member's clock task only if the expiry has come closer.
     fn publish(&self) {
         #[cfg(feature = "metrics")]
-        self.metrics.iter().for_each(|metrics| metrics.set(&self.state.visible_usage()));
+        if let Some(metrics) = &self.metrics {
+            metrics.set(&self.state.visible_usage());
+        }
         let next = self.state.next_expiry();
         self.next_expiry.send_if_modified(|known| match (std::mem::replace(known, next), next) {
             (Some(known), Some(next)) => next.deadline < known.deadline,
-            (known, next) => known.is_none() && next.is_some(),
+            (None, Some(_)) => true,
+            (_, None) => false,
         });
     }
 
@@ -273,17 +286,25 @@ impl DiskStateMachine for Machine {
         let before = self.state.usage.revision;
         let mut changes = Vec::with_capacity(batch.len());
         for (StoreCommand(command), context) in batch.into_iter().zip(context) {
-            replies.push(StoreReply(match self.execute(command, context) {
-                Err(Refusal::Storage(cause)) => return self.check_damage().and(Err(io::Error::other(cause))),
-                reply => reply.unwrap_or_else(Reply::Refused),
-            }));
+            let reply = match self.execute(command, context) {
+                Ok(reply) => reply,
+                // The other replicas apply this command, so a local failure must stop the node instead of becoming a reply.
+                Err(Refusal::Storage(cause)) => {
+                    self.check_damage()?;
+                    return Err(io::Error::other(cause));
+                }
+                Err(refusal) => Reply::Refused(refusal),
+            };
+            replies.push(StoreReply(reply));
             changes.extend(self.state.changes.drain(..).map(|change| (context.index(), change)));
         }
         let bytes = changes.iter().map(|(_, change)| 2 * change.row.len() + change.record.len()).sum();
         Store::emit_on_demand(changes, bytes, describe);
         let revision = self.state.usage.revision;
-        if let Some(context) = context.last().filter(|_| revision > before) {
-            Store::emit_progress(context, &StoreEvent(Event::Progress(revision)));
+        if revision > before {
+            if let Some(context) = context.last() {
+                Store::emit_progress(context, &StoreEvent(Event::Progress(revision)));
+            }
         }
         self.state.changes.shrink_to(BATCH_CALLS_MAX);
         self.state.save()?;
@@ -297,10 +318,14 @@ impl DiskStateMachine for Machine {
             self.check_damage()?;
         }
         let request = self.rewrite_request().take();
-        let report = request.and_then(|request| {
-            let (report, result) = oneshot::channel();
-            request.send(result).ok().map(|()| report)
-        });
+        let mut report = None;
+        if let Some(request) = request {
+            let (sender, result) = oneshot::channel();
+            // The file is rewritten only if the caller still waits.
+            if request.send(result).is_ok() {
+                report = Some(sender);
+            }
+        }
         if sync || is_restoring || report.is_some() {
             self.state.tables.sync(checkpoint)?;
         } else {
@@ -330,19 +355,24 @@ impl DiskStateMachine for Machine {
     }
 
     fn snapshot(&self) -> io::Result<SnapshotWriter> {
-        self.check_damage().map(|()| self.state.tables.snapshot())
+        self.check_damage()?;
+        Ok(self.state.tables.snapshot())
     }
 
     fn restore(&mut self, snapshot: &mut dyn io::Read) -> io::Result<()> {
-        self.state.tables.restore(snapshot).map(|()| self.is_restoring = true)
+        self.state.tables.restore(snapshot)?;
+        self.is_restoring = true;
+        Ok(())
     }
 
     fn state_digest(&self) -> io::Result<Option<u64>> {
-        self.check_damage().map(|()| Some(self.state.tables.digest()))
+        self.check_damage()?;
+        Ok(Some(self.state.tables.digest()))
     }
 
     fn scrub(&mut self, bytes: usize) -> io::Result<bool> {
-        self.check_damage().and_then(|()| self.state.tables.scrub(bytes))
+        self.check_damage()?;
+        self.state.tables.scrub(bytes)
     }
 
     fn check_damage(&self) -> io::Result<()> {
@@ -382,11 +412,13 @@ impl StateMachine for Store {
     }
 
     fn required_version(StoreCommand(command): &StoreCommand) -> u32 {
-        matches!(
-            command,
-            Command::Compact(_) | Command::Advance { .. } | Command::ChangeLimits { .. } | Command::Batch(_)
-        )
-        .into()
+        match command {
+            Command::Compact(_)
+            | Command::Advance { .. }
+            | Command::ChangeLimits { .. }
+            | Command::Batch(_) => 1,
+            _ => 0,
+        }
     }
 
     fn try_migrate(&self, _: RangeInclusive<u32>, _: &ApplyContext) -> Option<Result<(), String>> {
@@ -399,7 +431,7 @@ impl StateMachine for Store {
     }
 
     fn apply_with(&mut self, batch: Vec<StoreCommand>, context: &[ApplyContext]) -> Vec<StoreReply> {
-        self.0.apply(batch, context).expect("the rows in memory are intact")
+        self.machine.apply(batch, context).expect("the rows in memory are intact")
     }
 
     fn snapshot(&self) -> Bytes {
@@ -407,13 +439,13 @@ impl StateMachine for Store {
     }
 
     fn snapshot_writer(&self) -> SnapshotWriter {
-        self.0.state.tables.snapshot()
+        self.machine.state.tables.snapshot()
     }
 
     fn snapshot_without_history(&self) -> Option<io::Result<SnapshotWriter>> {
         // The history always has the current revision.
-        let history = snapshot::History::From(self.0.state.usage.revision);
-        Some(self.0.check_damage().map(|()| self.0.state.tables.snapshot_with(history)))
+        let history = snapshot::History::From(self.machine.state.usage.revision);
+        Some(self.machine.check_damage().map(|()| self.machine.state.tables.snapshot_with(history)))
     }
 
     fn restore(&mut self, snapshot: Bytes) -> Result<(), RestoreError> {
@@ -421,12 +453,12 @@ impl StateMachine for Store {
     }
 
     fn restore_from(&mut self, snapshot: &mut dyn io::Read) -> Result<(), RestoreError> {
-        self.0.state.tables.restore(snapshot)?;
-        Ok(self.0.load()?)
+        self.machine.state.tables.restore(snapshot)?;
+        Ok(self.machine.load()?)
     }
 
     fn state_digest(&self) -> Option<u64> {
-        Some(self.0.state.tables.digest())
+        Some(self.machine.state.tables.digest())
     }
 
     fn uses_time(&self) -> bool {
@@ -440,7 +472,7 @@ impl StateMachine for Store {
     fn as_disk(
         &mut self,
     ) -> Option<&mut dyn DiskStateMachine<Command = StoreCommand, Response = StoreReply>> {
-        self.0.state.tables.database.is_some().then_some(&mut self.0)
+        self.machine.state.tables.database.is_some().then_some(&mut self.machine)
     }
 }
 
@@ -449,7 +481,11 @@ impl Queryable for Store {
     type Answer = StoreReply;
 
     fn query(&self, StoreQuery(query): StoreQuery) -> StoreReply {
-        let answer = self.0.check_damage().map_err(Refusal::from).and_then(|()| self.0.state.answer(query));
+        let answer = self
+            .machine
+            .check_damage()
+            .map_err(Refusal::from)
+            .and_then(|()| self.machine.state.answer(query));
         StoreReply(answer.unwrap_or_else(Reply::Refused))
     }
 }
@@ -460,7 +496,7 @@ impl Source for Store {
 
 impl fmt::Debug for Store {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Store").field(&self.0.state.usage).finish()
+        f.debug_tuple("Store").field(&self.machine.state.usage).finish()
     }
 }
 
@@ -483,7 +519,8 @@ mod tests {
         store.apply(
             [put(&["z2", "a", "z1"]), refused, delete].map(|txn| StoreCommand(Command::Txn(txn))).into(),
         );
-        let rows = store.0.state.tables.range(b"h", b"i").unwrap().map(|row| row.unwrap().0[8..].to_vec());
+        let rows =
+            store.machine.state.tables.range(b"h", b"i").unwrap().map(|row| row.unwrap().0[8..].to_vec());
         let expected = ["\x02a", "\x02z1", "\x02z2", "\x03a", "\x03z1", "\x03z2"];
         assert_eq!(Vec::from_iter(rows), expected.map(str::as_bytes));
     }

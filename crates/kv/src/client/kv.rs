@@ -1,9 +1,10 @@
+//! The [`Kv`] handle with its reads and writes. The sibling modules add leases, locks and updates.
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::OptionFuture;
 use quorate_raft::client::{Admin, Client, ClientError, Consistency, Server};
 use quorate_raft::feed::Subscription;
 use quorate_raft::session::ReadToken;
@@ -13,7 +14,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::task::JoinSet;
 
-use crate::client::batch::{self, Batcher, Call, Kind};
+use crate::client::batch::{self, Batcher, Kind};
 use crate::client::scan;
 use crate::types::error::Size;
 use crate::types::message::{
@@ -105,7 +106,8 @@ impl Kv {
     /// store's version 1, and [`ClientError::TooLarge`] if the members' `command_bytes_max` is below 17 KiB.
     #[doc(alias("pipelining", "coalesce", "group commit"))]
     pub async fn with_batching(&self) -> Result<Self, Error> {
-        batch::probe(&self.client).await.map(|()| Self { is_batching: true, ..self.clone() })
+        batch::probe(&self.client).await?;
+        Ok(Self { is_batching: true, ..self.clone() })
     }
 
     /// Reads a key.
@@ -124,9 +126,14 @@ impl Kv {
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Entry>, Error> {
         let key = key.as_ref();
         Size::Key.check(key.len() as u64)?;
-        let may_join = self.is_batching && self.consistency == Consistency::Linearizable;
-        let mut call = may_join.then(|| self.gets.enter(&self.client, |out| wire::write_bytes(key, out)));
-        let reply = match OptionFuture::from(call.as_mut().map(Call::reply)).await.flatten() {
+        // The call counts as in flight until this function returns, even if it goes alone. Later calls then form a batch.
+        let mut call;
+        let mut batched_reply = None;
+        if self.is_batching && self.consistency == Consistency::Linearizable {
+            call = self.gets.enter(&self.client, |out| wire::write_bytes(key, out));
+            batched_reply = call.reply().await;
+        }
+        let reply = match batched_reply {
             Some(reply) => reply,
             None => Box::pin(self.query(self.consistency, Query::Get(Bytes::copy_from_slice(key)))).await,
         };
@@ -294,7 +301,10 @@ impl Kv {
         let mut deleted = 0;
         while let Some(keys) = rest.clone() {
             match self.delete_part(keys).await {
-                Ok((count, next)) => (deleted, rest) = (deleted + count, next),
+                Ok((count, next)) => {
+                    deleted += count;
+                    rest = next;
+                }
                 // The part has grown since it was read.
                 Err(Error::TooLarge { what: Size::Deletions, .. }) => {}
                 Err(error) if deleted == 0 => return Err(error),
@@ -308,7 +318,7 @@ impl Kv {
         Ok(deleted)
     }
 
-    /// Also returns the keys that are left.
+    /// Deletes as many of the first keys as one page of a scan lists. Returns their number, and the keys that are left.
     async fn delete_part(&self, keys: Keys) -> Result<(u64, Option<Keys>), Error> {
         let page = self.scan_page(Consistency::Linearizable, keys.clone(), None, u64::MAX, false).await?;
         let part = page.next.as_ref().map_or(keys.clone(), |next| Keys::range(keys.start(), next));
@@ -333,9 +343,14 @@ impl Kv {
     pub async fn txn(&self, txn: Txn) -> Result<TxnResult, Error> {
         txn.check()?;
         self.puts.settle().await;
-        let may_join = self.is_batching && txn.is_small_put();
-        let mut call = may_join.then(|| self.puts.enter(&self.client, |out| txn.write(out)));
-        let reply = match OptionFuture::from(call.as_mut().map(Call::reply)).await.flatten() {
+        // As in `get`, the call counts as in flight until this function returns.
+        let mut call;
+        let mut batched_reply = None;
+        if self.is_batching && txn.is_small_put() {
+            call = self.puts.enter(&self.client, |out| txn.write(out));
+            batched_reply = call.reply().await;
+        }
+        let reply = match batched_reply {
             Some(reply) => reply,
             None => Box::pin(self.propose(Command::Txn(txn))).await,
         };
@@ -440,7 +455,7 @@ impl Kv {
     }
 
     pub(crate) async fn query(&self, consistency: Consistency, query: Query) -> Result<Reply, Error> {
-        past_damage(|| async {
+        retry_past_damage(|| async {
             let query = StoreQuery(query.clone());
             accepted(if self.client.is_local() {
                 // Boxed, to keep the future of a remote call small.
@@ -461,8 +476,8 @@ impl Kv {
         limit: u64,
         has_values: bool,
     ) -> Result<ScanPage, Error> {
-        let revision = revisions.map(|it| it.0);
-        let put_by = revisions.map_or(Revision::MAX, |it| it.1);
+        let revision = revisions.map(|(read, _)| read);
+        let put_by = revisions.map_or(Revision::MAX, |(_, put_by)| put_by);
         let reply = match self
             .query(consistency, Query::Scan { keys: keys.clone(), revision, limit, has_values, put_by })
             .await
@@ -484,7 +499,7 @@ impl Kv {
         &self,
         query: Query,
     ) -> Result<(Reply, Subscription<StoreEvent>), Error> {
-        past_damage(|| async {
+        retry_past_damage(|| async {
             let (reply, feed) = self.client.query_and_subscribe(StoreQuery(query.clone())).await?;
             Ok((accepted(reply)?, feed))
         })
@@ -493,6 +508,7 @@ impl Kv {
 
     pub(super) async fn propose(&self, command: Command) -> Result<Reply, Error> {
         accepted(match command {
+            // A renewal must not queue behind this client's writes, or load would expire its leases.
             Command::Renew(_) => self.client.propose_urgent(StoreCommand(command)).await?,
             _ => self.client.propose(StoreCommand(command)).await?,
         })
@@ -519,7 +535,9 @@ impl From<Client<Store>> for Kv {
 
 /// Repeats a read that a member's database failed, for 2.5 s. A damaged member is quarantined within a second, and the
 /// client then moves to another.
-async fn past_damage<T, F: Future<Output = Result<T, Error>>>(read: impl Fn() -> F) -> Result<T, Error> {
+async fn retry_past_damage<T, F: Future<Output = Result<T, Error>>>(
+    read: impl Fn() -> F,
+) -> Result<T, Error> {
     for attempt in 0..8 {
         match read().await {
             Err(Error::Storage(_)) => {}

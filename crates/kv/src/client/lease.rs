@@ -1,3 +1,5 @@
+//! A lease that a background task keeps alive, as etcd's `KeepAlive` does.
+
 use std::pin::pin;
 use std::time::Duration;
 
@@ -129,7 +131,8 @@ impl Handle for Lease {
         self.renewals.health()?;
         // `lost` returns on these conditions, which can precede the task's report of its stop.
         if self.observer.receiver().has_changed().is_err() || Instant::now() >= self.status().valid_until {
-            return Err(Unhealthy::new(format!("lease {} is lost", self.id)));
+            let cause = format!("lease {} is lost; call `Lease::resume`, or grant a new lease", self.id);
+            return Err(Unhealthy::new(cause));
         }
         Ok(())
     }

@@ -205,6 +205,7 @@ impl Lock {
         self.claim.is_revoked = true;
     }
 
+    /// Runs `txn` on the condition that the lock is still held.
     async fn guarded(&self, txn: Txn) -> Result<(), Error> {
         let result = self.claim.kv.txn(txn.when(self.is_held())).await?;
         if result.succeeded { Ok(()) } else { Err(Error::LeaseNotFound(self.claim.lease)) }
@@ -246,7 +247,7 @@ impl Observer {
     pub async fn next(&mut self) -> Result<Option<Holder>, Error> {
         loop {
             if let Some(watch) = &mut self.watch {
-                // Whatever ends the wait, the scan finds the truth.
+                // An error needs no handling, because the holder is read again in any case.
                 let _ = watch.next().await;
                 self.watch = None;
             }
@@ -328,6 +329,7 @@ impl Queue {
         Ok(Lock { claim, lease, token, key_watch: KeyWatch::new() })
     }
 
+    /// Joins the queue, and returns the fencing token once the claim is the first.
     async fn wait_for_turn(&self, claim: &Claim, value: &[u8]) -> Result<Revision, Error> {
         through_outages(|| self.kv.put_with_lease(&claim.key, value, claim.lease)).await?;
         loop {
@@ -337,12 +339,16 @@ impl Queue {
                 .position(|entry| entry.key == claim.key)
                 .ok_or(Error::LeaseNotFound(claim.lease))?;
             let Some(ahead) = claims[..own].last() else { return Ok(claims[own].create_revision) };
+            // Watching only the claim ahead makes a release wake one waiter. That claim may also have left without ever holding
+            // the lock, so the queue is read again.
             let _ = scan.watch_keys(Keys::one(&ahead.key)).next().await;
         }
     }
 }
 
-/// A claim must not be given up in an outage: it would outlast that, and block its own successor.
+/// Repeats `call` while it fails with a transient error.
+///
+/// A waiter must not give up its claim in an outage. The claim's lease would outlast the outage, and block the waiter's next claim.
 async fn through_outages<T, F: Future<Output = Result<T, Error>>>(call: impl Fn() -> F) -> Result<T, Error> {
     loop {
         match call().await {
@@ -371,14 +377,17 @@ impl Claim {
 
 impl Drop for Claim {
     fn drop(&mut self) {
-        if let (false, Ok(runtime)) = (self.is_revoked, tokio::runtime::Handle::try_current()) {
-            let release = Release { kv: self.kv.clone(), lease: self.lease };
-            release.kv.releases.send_if_modified(|pending| pending.insert(self.lease));
-            runtime.spawn(async move {
-                let _ = timeout(REVOCATION_MAX, release.kv.revoke(release.lease)).await;
-                drop(release);
-            });
+        if self.is_revoked {
+            return;
         }
+        // Outside a runtime nothing can be sent, and the lease expires.
+        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
+        let release = Release { kv: self.kv.clone(), lease: self.lease };
+        release.kv.releases.send_if_modified(|pending| pending.insert(self.lease));
+        runtime.spawn(async move {
+            let _ = timeout(REVOCATION_MAX, release.kv.revoke(release.lease)).await;
+            drop(release);
+        });
     }
 }
 

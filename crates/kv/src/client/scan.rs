@@ -1,3 +1,5 @@
+//! Paged reads of a range of keys at one revision.
+
 mod overlay;
 
 use futures_util::future::try_join;
@@ -35,8 +37,8 @@ pub struct Scan {
     rest: Option<Keys>,
     revision: Option<Revision>,
     page_size: u64,
-    /// Names the cluster whose revision that is, from the first page on.
-    log: Option<ReadToken>,
+    /// Identifies the log that the revision belongs to, so that a restore is noticed. It is set by the first page.
+    read_token: Option<ReadToken>,
     has_values: bool,
     store_revision: Option<Revision>,
     overlay: Option<Overlay>,
@@ -50,7 +52,7 @@ impl Scan {
             keys,
             revision: None,
             page_size: u64::MAX,
-            log: None,
+            read_token: None,
             has_values: true,
             store_revision: None,
             overlay: None,
@@ -98,7 +100,7 @@ impl Scan {
             // The client's token covers the first page, and a server must have caught up with that. A stronger level stays,
             // because a server that is cut off may not have been compared with its peers.
             let consistency = match self.kv.consistency {
-                Consistency::Local if self.log.is_some() => Consistency::Sequential,
+                Consistency::Local if self.read_token.is_some() => Consistency::Sequential,
                 consistency => consistency,
             };
             let revisions = self.revision.map(|own| (self.overlay.as_ref().map_or(own, Overlay::base), own));
@@ -115,7 +117,7 @@ impl Scan {
                 .get_or_insert_with(|| Overlay::new(revision, page.current))
                 .apply(&mut page, self.page_size);
             self.store_revision = Some(page.current);
-            self.log = Some(self.kv.client.read_token());
+            self.read_token = Some(self.kv.client.read_token());
             self.rest = page.next.map(|next| from_key(&keys, &next));
             let mut entries = page.entries;
             if !self.has_values {
@@ -173,12 +175,13 @@ impl Scan {
 
     pub(crate) fn watch_keys(&self, keys: Keys) -> Watch {
         let next = self.revision.map_or(1, |revision| revision.saturating_add(1));
-        Watch::from_revision(self.kv.clone(), keys, next, self.log.unwrap_or_default())
+        Watch::from_revision(self.kv.clone(), keys, next, self.read_token.unwrap_or_default())
     }
 
+    /// Read tokens of different logs do not compare, which shows that the cluster was restored or replaced.
     fn unless_restored<T>(&self, result: Result<T, Error>) -> Result<T, Error> {
         let is_other_log =
-            self.log.is_some_and(|first| first.partial_cmp(&self.kv.client.read_token()).is_none());
+            self.read_token.is_some_and(|first| first.partial_cmp(&self.kv.client.read_token()).is_none());
         if is_other_log || matches!(result, Err(Error::Client(ClientError::ForeignToken))) {
             return Err(Error::Restored);
         }
@@ -188,5 +191,8 @@ impl Scan {
 
 /// The rest of `keys`, from `start` on.
 pub(crate) fn from_key(keys: &Keys, start: &[u8]) -> Keys {
-    keys.end().map_or_else(|| Keys::starting_at(start), |end| Keys::range(start, end))
+    match keys.end() {
+        Some(end) => Keys::range(start, end),
+        None => Keys::starting_at(start),
+    }
 }

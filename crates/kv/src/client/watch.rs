@@ -1,3 +1,8 @@
+//! Follows the changes of some keys.
+//!
+//! A watch has two sources. Raft's change feed delivers current changes, but can have gaps. The store's history fills a gap, and
+//! serves a watch that starts in the past. The last page of the history comes with a subscription that starts where the page ends.
+
 mod history;
 
 use std::collections::VecDeque;
@@ -34,10 +39,10 @@ pub struct Watch {
     feed: Option<Subscription<StoreEvent>>,
     /// While it is set, the history is read in place of the feed.
     reading: Option<Reading>,
-    /// Whether that read only hurries the watch, because the feed has the same changes.
+    /// Whether `reading` is a probe of `next_until`. A probe only speeds up the progress: the feed has the same changes.
     is_probing: bool,
-    /// Names the cluster whose revisions these are.
-    log: ReadToken,
+    /// Identifies the log that the revisions belong to, so that a restore is noticed.
+    read_token: ReadToken,
     ended: Option<Error>,
 }
 
@@ -45,20 +50,20 @@ impl Watch {
     pub(crate) async fn from_now(kv: Kv, keys: Keys) -> Result<Self, Error> {
         let (reply, feed) = kv.query_and_subscribe(Query::Usage).await?;
         let Reply::Usage(usage) = reply else { return Err(unexpected(&reply)) };
-        let log = kv.client.read_token();
+        let read_token = kv.client.read_token();
         let feed = Some(started(feed, keys.clone()));
-        Ok(Self { feed, ..Self::new(kv, keys, usage.revision + 1, log) })
+        Ok(Self { feed, ..Self::new(kv, keys, usage.revision + 1, read_token) })
     }
 
-    pub(crate) fn from_revision(kv: Kv, keys: Keys, revision: Revision, log: ReadToken) -> Self {
-        let mut watch = Self::new(kv, keys, revision, log);
+    pub(crate) fn from_revision(kv: Kv, keys: Keys, revision: Revision, read_token: ReadToken) -> Self {
+        let mut watch = Self::new(kv, keys, revision, read_token);
         if tokio::runtime::Handle::try_current().is_ok() {
             watch.read_history();
         }
         watch
     }
 
-    fn new(kv: Kv, keys: Keys, revision: Revision, log: ReadToken) -> Self {
+    fn new(kv: Kv, keys: Keys, revision: Revision, read_token: ReadToken) -> Self {
         let from = (revision.max(1), Bytes::new());
         let received = VecDeque::new();
         Self {
@@ -70,7 +75,7 @@ impl Watch {
             feed: None,
             reading: None,
             is_probing: false,
-            log,
+            read_token,
             ended: None,
         }
     }
@@ -93,7 +98,8 @@ impl Watch {
     /// It also follows the store while only other keys change, with a delay of up to 2 s.
     #[doc(alias("progress notify", "bookmark"))]
     pub fn progress(&self) -> Revision {
-        let feed = self.feed.as_ref().filter(|_| self.reading.is_none());
+        // While the history is read, the feed's progress says nothing about what the watch has received.
+        let feed = if self.reading.is_none() { self.feed.as_ref() } else { None };
         match (self.received.front(), feed.and_then(Subscription::progress)) {
             (Some(change), _) => change.revision - 1,
             (None, Some(StoreEvent(Event::Progress(revision)))) => revision.max(self.from.0 - 1),
@@ -135,7 +141,9 @@ impl Watch {
             // The feed may have what the history has lost, so it goes first.
             let is_idle = self.reading.is_none() && self.feed.is_some();
             let step = poll_fn(|cx| self.poll_step(cx));
-            match if is_idle { timeout(PROBE_PAUSE * probes.min(1), step).await } else { Ok(step.await) } {
+            let pause = if probes == 0 { Duration::ZERO } else { PROBE_PAUSE };
+            let stepped = if is_idle { timeout(pause, step).await } else { Ok(step.await) };
+            match stepped {
                 Ok(step) => step?,
                 Err(_) if self.progress() >= revision => break,
                 Err(_) => {
@@ -144,7 +152,8 @@ impl Watch {
                     }
                     self.skip_quiet_revisions();
                     self.read_history();
-                    (self.is_probing, probes) = (true, probes + 1);
+                    self.is_probing = true;
+                    probes += 1;
                 }
             }
         }
@@ -157,8 +166,10 @@ impl Watch {
         if revision > usage.revision {
             return Err(Error::FutureRevision { requested: revision, current: usage.revision });
         }
-        let stalled = || ClientError::Unavailable("the watch's server reports no progress".to_owned()).into();
-        if probes < PROBES_MAX { Ok(()) } else { Err(stalled()) }
+        if probes >= PROBES_MAX {
+            return Err(ClientError::Unavailable("the watch's server reports no progress".to_owned()).into());
+        }
+        Ok(())
     }
 
     fn poll_changes(&mut self, cx: &mut Context<'_>) -> Poll<Result<Vec<Change>, Error>> {
@@ -170,11 +181,11 @@ impl Watch {
         }
     }
 
+    /// Takes the oldest revision that has been received whole. Without one, returns the error that has ended the watch, if any.
     fn pop(&mut self) -> Option<Result<Vec<Change>, Error>> {
-        let Some(revision) =
-            self.received.front().map(|change| change.revision).filter(|it| *it < self.from.0)
-        else {
-            return self.ended.clone().map(Err);
+        let revision = match self.received.front() {
+            Some(change) if change.revision < self.from.0 => change.revision,
+            _ => return self.ended.clone().map(Err),
         };
         let count = self.received.partition_point(|change| change.revision == revision);
         Some(Ok(self.received.drain(..count).collect()))
@@ -188,8 +199,11 @@ impl Watch {
                 self.receive_events(batch.map(|batch| batch.events))
             }
             (reading, _) => {
-                let Some(fetched) = ready!(reading.as_mut().map_or(Poll::Ready(None), |it| it.poll_next(cx)))
-                else {
+                let fetched = match reading {
+                    Some(reading) => ready!(reading.poll_next(cx)),
+                    None => None,
+                };
+                let Some(fetched) = fetched else {
                     self.read_history();
                     // A runtime that is shutting down ends each read at once, so this must not loop.
                     cx.waker().wake_by_ref();
@@ -211,6 +225,7 @@ impl Watch {
     fn receive_events(&mut self, events: Result<Vec<StoreEvent>, FeedError>) -> Result<(), Error> {
         let events = match events {
             Ok(events) => events,
+            // Without a feed, the next step reads the missed changes from the history.
             Err(FeedError::Gap { .. }) => {
                 self.skip_quiet_revisions();
                 self.feed = None;
@@ -225,6 +240,7 @@ impl Watch {
             let revision = match event {
                 Event::Progress(revision) => revision,
                 Event::Change(change) if change.revision < from => continue,
+                // The feed has no previous entries, so its event only says where to read the history.
                 Event::Change(change) if self.has_previous => {
                     self.from.0 = change.revision;
                     self.read_history();
@@ -242,7 +258,8 @@ impl Watch {
     }
 
     fn receive_page(&mut self, fetched: Result<Fetched, Error>) -> Result<(), Error> {
-        let Fetched { page, log, feed } = match fetched {
+        let Fetched { page, read_token, feed } = match fetched {
+            // The feed still has these changes. It sends whole revisions, so drop the partial one.
             Err(Error::Compacted { .. }) if self.is_probing => {
                 self.received.retain(|change| change.revision < self.from.0);
                 self.from.1 = Bytes::new();
@@ -250,9 +267,13 @@ impl Watch {
                 self.is_probing = false;
                 return Ok(());
             }
-            fetched => fetched.inspect_err(|_| self.read_history())?,
+            Err(error) => {
+                self.read_history();
+                return Err(error);
+            }
+            Ok(fetched) => fetched,
         };
-        self.log = log;
+        self.read_token = read_token;
         self.from = page.end().max(self.from.clone());
         self.received.extend(page.changes);
         if page.next.is_none() {
@@ -273,7 +294,7 @@ impl Watch {
             kv: self.kv.clone(),
             keys: self.keys.clone(),
             from: self.from.clone(),
-            log: self.log,
+            read_token: self.read_token,
             has_previous: self.has_previous,
             needs_feed: self.feed.is_none(),
         };

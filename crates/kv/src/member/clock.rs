@@ -44,8 +44,8 @@ pub(super) async fn run(node: Node<Store>, mut next_expiry: watch::Receiver<Opti
 /// A change of leader then loses at most a 64th of the time that was left. Even a cluster that restarts every hour makes
 /// progress, because the pauses start short.
 fn pause(remaining: Duration, uptime: Duration) -> Duration {
-    let unhurried = (remaining / 64).min(uptime).max(PAUSE_MIN);
-    unhurried.min(remaining)
+    let usual = (remaining / 64).min(uptime).max(PAUSE_MIN);
+    usual.min(remaining)
 }
 
 const PAUSE_MIN: Duration = Duration::from_secs(1);

@@ -25,15 +25,17 @@ impl Maintenance {
         Self { node, may_commit_version }
     }
 
-    /// Each member notes its revision regularly, so that a new leader knows their ages too.
+    /// Drops the history that is older than `age`, while this member leads.
+    ///
+    /// Revisions carry no time. Each member samples its revision regularly, so that a new leader also knows their ages.
     pub(super) async fn expire_history(&self, age: Duration) {
-        let mut marks = VecDeque::new();
+        let mut samples = VecDeque::new();
         loop {
-            sleep((age / MARKS).clamp(MARK_INTERVAL_MIN, MARK_INTERVAL_MAX)).await;
+            sleep((age / SAMPLES_PER_AGE).clamp(SAMPLE_INTERVAL_MIN, SAMPLE_INTERVAL_MAX)).await;
             let Ok(usage) = self.node.local(Store::usage).await else { continue };
-            marks.push_back((Instant::now(), usage.revision));
-            let expired = marks.partition_point(|(at, _)| at.elapsed() >= age);
-            let before = marks.drain(..expired).next_back().map_or(0, |(_, revision)| revision);
+            samples.push_back((Instant::now(), usage.revision));
+            let expired = samples.partition_point(|(at, _)| at.elapsed() >= age);
+            let before = samples.drain(..expired).next_back().map_or(0, |(_, revision)| revision);
             if before > usage.oldest_revision && self.node.status().role == RoleKind::Leader {
                 if let Err(error) = self.compact(before).await {
                     tracing::warn!(node = %self.node.id(), %error, "the history is not dropped by age yet");
@@ -68,7 +70,7 @@ impl Maintenance {
         Ok(())
     }
 
-    /// It runs only when a command needs it, so that other clusters can still go back to release 0.1.2.
+    /// Commits the store's application version. Call it only when a command needs that version, so that other clusters can still go back to release 0.1.2.
     async fn commit_version(&self) -> io::Result<()> {
         if self.may_commit_version && self.node.status().application_version < APPLICATION_VERSION {
             self.node.commit_version(APPLICATION_VERSION).await.map_err(io::Error::other)?;
@@ -87,12 +89,14 @@ impl Maintenance {
         else {
             return Ok(());
         };
-        // A long rewrite outlasts this proposal.
+        // The next commit starts the rewrite, so propose an empty command. Its error need not matter: a long rewrite outlasts it.
         let proposed = self.node.propose(StoreCommand(Command::Tick)).await;
         match started.try_recv() {
             Ok(result) => result.await.map_err(|_| io::Error::other("the member's store has failed"))?,
-            Err(_) => Err(proposed
-                .map_or_else(io::Error::other, |_| io::Error::other("another call is reclaiming space"))),
+            Err(_) => match proposed {
+                Err(error) => Err(io::Error::other(error)),
+                Ok(_) => Err(io::Error::other("another call is reclaiming space")),
+            },
         }
     }
 
@@ -105,7 +109,7 @@ impl Maintenance {
             let usage = self.node.local(Store::usage).await.map_err(io::Error::other)?;
             // The current revision stays, even if it exceeds the limit.
             let may_shrink =
-                (usage.limits.history_bytes_max.saturating_add(1)..bytes).contains(&usage.history_bytes);
+                usage.history_bytes > usage.limits.history_bytes_max && usage.history_bytes < bytes;
             if !may_shrink && usage.oldest_revision >= before {
                 return Ok(());
             }
@@ -114,19 +118,24 @@ impl Maintenance {
     }
 }
 
-/// It precedes the first call at each start of a restored member that is still alone, so a crash cannot skip it.
+/// Moves the revision past those that a restore has lost.
+///
+/// It runs before the first call at each start of a restored member that is still alone, so a crash cannot skip it.
 pub(super) async fn advance_revision(node: &Node<Store>) -> Result<(), StartError> {
     let Some(recovery) = node.recovery_id().await else { return Ok(()) };
-    let mut progress = (node.status().applied, Instant::now());
+    // Replaying a long log takes time, so only a stall ends the attempts.
+    let mut applied = node.status().applied;
+    let mut last_progress = Instant::now();
     while let Err(error) = try_advance(node, recovery).await {
         if node.health().is_err_and(|why| why.is_stopped()) {
             return Err(node.shutdown().await.into_start_error());
-        } else if node.status().applied > progress.0 {
-            progress = (node.status().applied, Instant::now());
-        } else if progress.1.elapsed() >= STALL_MAX {
+        } else if node.status().applied > applied {
+            applied = node.status().applied;
+            last_progress = Instant::now();
+        } else if last_progress.elapsed() >= STALL_MAX {
             return Err(StartError::Restore(format!("the revision cannot be moved forward: {error}")));
         }
-        sleep(MARK_INTERVAL_MIN).await;
+        sleep(ADVANCE_RETRY_PAUSE).await;
     }
     Ok(())
 }
@@ -141,8 +150,9 @@ async fn try_advance(node: &Node<Store>, recovery: u64) -> io::Result<()> {
         .map_err(io::Error::other)
 }
 
-const MARKS: u32 = 16;
-const MARK_INTERVAL_MIN: Duration = Duration::from_millis(100);
-const MARK_INTERVAL_MAX: Duration = Duration::from_secs(24 * 3600);
+const SAMPLES_PER_AGE: u32 = 16;
+const SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(100);
+const SAMPLE_INTERVAL_MAX: Duration = Duration::from_secs(24 * 3600);
+const ADVANCE_RETRY_PAUSE: Duration = Duration::from_millis(100);
 const STALL_MAX: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_secs(5);

@@ -20,10 +20,14 @@ pub(super) struct Buffer {
 }
 
 impl Buffer {
-    /// `None` if the database decides.
+    /// `Some(None)` if the buffer hides the row, and `None` if it knows nothing about the row.
     pub(super) fn get(&self, key: &[u8]) -> Option<Option<&Bytes>> {
         let value = if !is_history(key) {
-            RowKey::short(&[], key).map_or_else(|| self.others.get(key), |short| self.others.get(&short))
+            // Two short keys compare faster than two slices.
+            match RowKey::short(&[], key) {
+                Some(short) => self.others.get(&short),
+                None => self.others.get(key),
+            }
         } else if self.has_dropped(key) {
             Some(&None)
         } else {

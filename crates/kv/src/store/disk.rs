@@ -44,13 +44,20 @@ pub(super) struct Disk {
     current: Option<Arc<Redb>>,
     /// The file that takes its place with the next write.
     restored: Option<Redb>,
-    /// The next row of a pass that tells whether a bad page is in use, and the extra bytes to read to keep up with writes.
-    recheck: Option<(Bytes, usize)>,
+    recheck: Option<Recheck>,
     /// Whether the file lacks the changes of a failed write, so that no later write may reach it.
     has_failed: bool,
     damage: Damage,
     cache_bytes: usize,
     files: Arc<Files>,
+}
+
+/// A pass over all rows after the scrub has found a bad page. The page may be free, and reading the rows tells whether it is in use.
+#[derive(Clone, Default)]
+struct Recheck {
+    next_row: Bytes,
+    /// What the next step reads in addition, to keep up with the writes.
+    extra_bytes: usize,
 }
 
 impl Disk {
@@ -170,7 +177,8 @@ impl Database for Disk {
     }
 
     fn checkpoint(&self) -> io::Result<Option<Checkpoint>> {
-        self.current()?.head()?.1.map(|stored| Checkpoint::from_bytes(&stored)).transpose()
+        let (_, checkpoint) = self.current()?.head()?;
+        checkpoint.map(|stored| Checkpoint::from_bytes(&stored)).transpose()
     }
 
     fn start_write(&mut self, changes: Buffer, digest: u64, checkpoint: &Checkpoint) -> io::Result<Flush> {
@@ -179,14 +187,15 @@ impl Database for Disk {
             debug_assert!(changes.range(&[], END).next().is_none(), "a commit follows a restore");
             debug_assert!(self.unwritten.is_empty(), "a restore waits for the writes");
             self.install(restored, digest, Some(&checkpoint))?;
-            return self.files.mark().map(|()| Flush::done());
+            self.files.mark()?;
+            return Ok(Flush::done());
         }
         self.wait_for_writes(WRITES_MAX - 1)?;
         if self.has_failed {
             return Err(writer::stopped(&self.damage));
         }
-        if let Some((_, extra)) = &mut self.recheck {
-            *extra = BUFFER_BYTES;
+        if let Some(recheck) = &mut self.recheck {
+            recheck.extra_bytes = BUFFER_BYTES;
         }
         let changes = Arc::new(changes);
         self.view = Arc::new(Layer { changes: Arc::clone(&changes), below: Some(Arc::clone(&self.view)) });
@@ -258,11 +267,14 @@ impl Database for Disk {
     fn scrub(&mut self, bytes: usize) -> io::Result<bool> {
         // An idle store has no commit that would free a buffer that it wrote because that was full.
         self.poll()?;
-        if let Some((next, extra)) = self.recheck.clone() {
+        if let Some(Recheck { next_row, extra_bytes }) = self.recheck.clone() {
             self.finish_writes()?;
-            self.recheck = self.current()?.reread(&next, bytes.saturating_add(extra))?.map(|next| (next, 0));
+            let next_row = self.current()?.reread(&next_row, bytes.saturating_add(extra_bytes))?;
+            self.recheck = next_row.map(|next_row| Recheck { next_row, extra_bytes: 0 });
         } else if self.current()?.blocks.scrub(bytes)? {
-            self.recheck = self.current()?.blocks.take_bad_page().then(Default::default);
+            if self.current()?.blocks.take_bad_page() {
+                self.recheck = Some(Recheck::default());
+            }
         } else {
             return Ok(false);
         }

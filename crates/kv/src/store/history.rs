@@ -81,29 +81,32 @@ pub(super) fn replaced(view: &dyn View, revision: Revision, key: &[u8]) -> io::R
 pub(super) fn written(view: &dyn View, changes: &[HistoryRow]) -> io::Result<Vec<Record>> {
     let Some(last) = changes.last() else { return Ok(Vec::new()) };
     let mut records = vec![Record::default(); changes.len()];
-    let mut open = BTreeMap::new();
+    // For each key, the position of its last change. The record of an earlier change is in the row of the key's next change.
+    let mut unresolved = BTreeMap::new();
     for (at, change) in changes.iter().enumerate() {
-        if let Some(earlier) = open.insert(&change.key[..], at) {
+        if let Some(earlier) = unresolved.insert(&change.key[..], at) {
             records[earlier] = change.record.previous.clone().unwrap_or_default();
         }
     }
-    for (key, &at) in &open {
+    for (key, &at) in &unresolved {
         records[at] = view.get(&key_row(key))?.map(rows::decode).transpose()?.unwrap_or_default();
     }
     let after = [&numbered_row(HISTORY, last.revision, &last.key)[..], &[0]].concat();
     let mut later = view.range(&after, &[HISTORY + 1])?.fuse();
-    while !open.is_empty() {
-        open.retain(|_, at| records[*at].mod_revision > changes[*at].revision);
+    while !unresolved.is_empty() {
+        unresolved.retain(|_, at| records[*at].mod_revision > changes[*at].revision);
+        // Forwards: a later change of the key holds the record that it replaced.
         let mut passed = 0;
-        let turn = open.len() * ROWS_PER_LOOKUP;
-        while passed < turn && !open.is_empty() {
+        let turn = unresolved.len() * ROWS_PER_LOOKUP;
+        while passed < turn && !unresolved.is_empty() {
             let Some((row, value)) = later.next().transpose()? else { break };
             passed += 1 + value.len() / 1024;
-            if let Some(at) = open.remove(rows::split_numbered(&row)?.1) {
+            if let Some(at) = unresolved.remove(rows::split_numbered(&row)?.1) {
                 records[at] = rows::decode::<HistoryRecord>(value)?.previous.unwrap_or_default();
             }
         }
-        for (key, &at) in &open {
+        // Backwards: each key steps from its candidate record to the one before.
+        for (key, &at) in &unresolved {
             let revision = records[at].mod_revision;
             records[at] = replaced(view, revision, key)?;
             if records[at].mod_revision >= revision {

@@ -35,8 +35,8 @@ impl State {
         let deadline = self.now + ttl;
         self.atomically(|state| {
             state.set_lease(id.into(), Some(&LeaseRecord { ttl, deadline, bytes: 0 }))?;
-            (state.usage.leases, state.usage.bytes) =
-                (state.usage.leases + 1, state.usage.bytes + OVERHEAD_BYTES);
+            state.usage.leases += 1;
+            state.usage.bytes += OVERHEAD_BYTES;
             Ok(())
         })?;
         self.last_lease = id;
@@ -69,8 +69,8 @@ impl State {
                 state.write(key, None)?;
             }
             state.set_lease(id, None)?;
-            (state.usage.leases, state.usage.bytes) =
-                (state.usage.leases - 1, state.usage.bytes - OVERHEAD_BYTES);
+            state.usage.leases -= 1;
+            state.usage.bytes -= OVERHEAD_BYTES;
             Ok(())
         })?;
         self.deadlines.remove(&(lease.deadline, id));
@@ -81,9 +81,10 @@ impl State {
     pub(super) fn advance(&mut self, context: &ApplyContext) -> Result<(), Refusal> {
         self.now = self.now.max(context.lease_clock());
         let mut bytes = 0;
-        while let Some(&(_, id)) =
-            self.deadlines.first().filter(|(at, _)| *at <= self.now && bytes < EXPIRED_BYTES)
-        {
+        while let Some(&(deadline, id)) = self.deadlines.first() {
+            if deadline > self.now || bytes >= EXPIRED_BYTES {
+                break;
+            }
             bytes += self.revoke(id)? + OVERHEAD_BYTES;
         }
         Ok(())
@@ -153,8 +154,13 @@ impl State {
         self.get(&numbered_row(LEASES, id, &[]))?.ok_or(Refusal::LeaseNotFound(id))
     }
 
+    /// An expired lease keeps its row until a command revokes it, but already counts as ended.
     fn live_lease(&self, id: LeaseId) -> Result<LeaseRecord, Refusal> {
-        Some(self.lease(id)?).filter(|lease| lease.deadline > self.now).ok_or(Refusal::LeaseNotFound(id))
+        let lease = self.lease(id)?;
+        if lease.deadline <= self.now {
+            return Err(Refusal::LeaseNotFound(id));
+        }
+        Ok(lease)
     }
 
     /// A restored lease takes no renewal and no key.

@@ -18,10 +18,10 @@ pub struct Range(State);
 impl Range {
     fn transact(&mut self, txn: Txn, context: &Context<'_>) -> Result<Reply, Refusal> {
         // The transaction was routed by its lowest key.
-        if let Some(end) =
-            context.end().filter(|end| txn.keys().any(|keys| keys.end().is_none_or(|own| own > *end)))
-        {
-            return Err(Refusal::CrossRange(Bytes::copy_from_slice(end)));
+        if let Some(end) = context.end() {
+            if txn.keys().any(|keys| keys.end().is_none_or(|own| own > end)) {
+                return Err(Refusal::CrossRange(Bytes::copy_from_slice(end)));
+            }
         }
         let result = self.0.transact(txn);
         self.0.changes.clear();
@@ -46,8 +46,8 @@ impl Range {
         usage.oldest_revision = revision;
         usage.limits.history_bytes_max = 0;
         for (key, record) in records {
-            (state.usage.keys, state.usage.bytes) =
-                (state.usage.keys + 1, state.usage.bytes + record.cost(&key));
+            state.usage.keys += 1;
+            state.usage.bytes += record.cost(&key);
             state.tables.replace(rows::key_row(&key), None, Some(wire::encode(&record)));
         }
         state.save().expect(INTACT);
@@ -96,7 +96,10 @@ impl Shard for Range {
     }
 
     fn sizes(&self) -> impl Iterator<Item = (impl AsRef<[u8]>, u64)> {
-        self.records().map(|(key, record)| (record.cost(&key), key)).map(|(cost, key)| (key, cost))
+        self.records().map(|(key, record)| {
+            let cost = record.cost(&key);
+            (key, cost)
+        })
     }
 
     fn bytes(&self) -> u64 {
@@ -115,11 +118,8 @@ impl<'de> Deserialize<'de> for Range {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let mut state = State::new(Tables::default());
         let snapshot = Bytes::deserialize(deserializer)?;
-        state
-            .tables
-            .restore(&mut snapshot.reader())
-            .and_then(|()| state.load())
-            .map_err(de::Error::custom)?;
+        state.tables.restore(&mut snapshot.reader()).map_err(de::Error::custom)?;
+        state.load().map_err(de::Error::custom)?;
         Ok(Self(state))
     }
 }

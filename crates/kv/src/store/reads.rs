@@ -52,6 +52,7 @@ impl State {
         Ok(Packed(replies.into()))
     }
 
+    /// One page of the entries at `revision`, without those that were put after `put_by`.
     fn scan(
         &self,
         keys: &Keys,
@@ -66,31 +67,32 @@ impl State {
         if revision > current {
             return Err(Refusal::FutureRevision { requested: revision, current });
         }
-        let mut page = Page::default();
+        let mut budget = PageBudget::default();
         let mut entries = Vec::new();
         let mut records = self.tombstones.records(&self.tables, keys, revision)?;
         while let Some((row, mut record)) = records.next()? {
             let key = Bytes::copy_from_slice(&row[1..]);
-            if page.is_full() || entries.len() as u64 >= limit.max(1) {
+            if budget.is_full() || entries.len() as u64 >= limit.max(1) {
                 return Ok(ScanPage { current, entries, next: Some(key) });
             }
             // Each change holds the record that it replaced.
             while record.mod_revision > revision {
                 record = history::replaced(&self.tables, record.mod_revision, &key)?;
-                page.count(0);
+                budget.count(0);
             }
             if !has_values || record.mod_revision > put_by {
-                page.rows += std::mem::take(&mut record.value).len() / 1024;
+                budget.rows += std::mem::take(&mut record.value).len() / 1024;
             }
             if record.mod_revision > put_by {
                 record = Record::default();
             }
-            page.count(record.cost(&key));
+            budget.count(record.cost(&key));
             entries.extend(record.entry(key));
         }
         Ok(ScanPage { current, entries, next: None })
     }
 
+    /// One page of the changes of `keys`, from a revision and, within that revision, from a key.
     fn history(
         &self,
         keys: &Keys,
@@ -99,21 +101,21 @@ impl State {
     ) -> Result<HistoryPage, Refusal> {
         self.check_retained(from)?;
         let mut next = None;
-        let mut page = Page::default();
+        let mut budget = PageBudget::default();
         let mut found = Vec::new();
         for row in self.tables.range(&numbered_row(HISTORY, from, &key), &[HISTORY + 1])? {
             let (row, value) = row?;
             let mut change = HistoryRow::decode(&row, value)?;
             // With both of its values, one change may need a page of its own.
             let is_large = has_previous && change.record.full_bytes > BYTES_MAX && keys.contains(&change.key);
-            if page.is_full() || (is_large && !found.is_empty()) {
+            if budget.is_full() || (is_large && !found.is_empty()) {
                 next = Some((change.revision, change.key));
                 break;
             }
             if keys.contains(&change.key) {
                 let bytes =
                     if has_previous { Some(change.record.full_bytes) } else { change.record.put_bytes };
-                page.count(rows::cost(&change.key, &[]) + bytes.unwrap_or(0));
+                budget.count(rows::cost(&change.key, &[]) + bytes.unwrap_or(0));
                 // A record from before this page is not needed, and may be large.
                 change
                     .record
@@ -122,17 +124,21 @@ impl State {
                 found.push(change);
             } else {
                 // Skipping a large row takes as long as skipping many small ones.
-                page.rows += 1 + change.record.full_bytes as usize / 1024;
+                budget.rows += 1 + change.record.full_bytes as usize / 1024;
             }
         }
         let records = history::written(&self.tables, &found)?;
         let changes = records.into_iter().zip(found).map(|(record, row)| Change {
-            previous: row.record.previous.filter(|_| has_previous).and_then(|it| it.entry(row.key.clone())),
+            previous: match row.record.previous {
+                Some(previous) if has_previous => previous.entry(row.key.clone()),
+                _ => None,
+            },
             ..record.change(row.key)
         });
         Ok(HistoryPage { current: self.usage.revision, changes: changes.collect(), next })
     }
 
+    /// One page of the entries that `keys` had at `revision` and that have been replaced since, for a scan's overlay.
     fn originals(
         &self,
         keys: &Keys,
@@ -154,7 +160,9 @@ impl State {
             }
             let mut previous = record.previous.unwrap_or_default();
             if previous.mod_revision <= revision && keys.contains(&key) {
-                previous.value.truncate(if has_values { usize::MAX } else { 0 });
+                if !has_values {
+                    previous.value.clear();
+                }
                 bytes += rows::cost(&key, &previous.value) + key.len() as u64;
                 changes.push(Change {
                     previous: previous.entry(key.clone()),
@@ -175,22 +183,24 @@ impl State {
 
 /// Limits a query's answer, and its time away from the applies.
 #[derive(Default)]
-struct Page {
+struct PageBudget {
     rows: usize,
     bytes: u64,
 }
 
-impl Page {
+impl PageBudget {
     fn count(&mut self, bytes: u64) {
-        (self.rows, self.bytes) = (self.rows + 1, self.bytes + bytes);
+        self.rows += 1;
+        self.bytes += bytes;
     }
 
     /// With one more entry of any size, it fits the smallest message limit of a transport.
     fn is_full(&self) -> bool {
-        self.rows >= 4096 || self.bytes >= BYTES_MAX
+        self.rows >= ROWS_MAX || self.bytes >= BYTES_MAX
     }
 }
 
+const ROWS_MAX: usize = 4096;
 const BYTES_MAX: u64 = 256 << 10;
 /// A scan follows all writes to the store with `originals`, so one query must pass many rows.
 const SKIPPED_MAX: usize = 16 << 10;

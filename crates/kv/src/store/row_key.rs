@@ -28,12 +28,13 @@ impl RowKey {
     pub(super) fn short(head: &[u8], tail: &[u8]) -> Option<Self> {
         let mut bytes = [0; SHORT_MAX + 1];
         let len = head.len() + tail.len();
-        (len <= SHORT_MAX).then(|| {
-            bytes[..head.len()].copy_from_slice(head);
-            bytes[head.len()..len].copy_from_slice(tail);
-            bytes[SHORT_MAX] = len as u8;
-            Self(Repr::Short(bytes))
-        })
+        if len > SHORT_MAX {
+            return None;
+        }
+        bytes[..head.len()].copy_from_slice(head);
+        bytes[head.len()..len].copy_from_slice(tail);
+        bytes[SHORT_MAX] = len as u8;
+        Some(Self(Repr::Short(bytes)))
     }
 }
 
@@ -70,6 +71,7 @@ impl Ord for RowKey {
         let word =
             |bytes: &[u8], at: usize| u64::from_be_bytes(*bytes[at..].first_chunk().expect("it is in range"));
         let order = |at| word(own, at).cmp(&word(others, at));
+        // The last word ends with the length, which orders a key before the same key with more zeros.
         order(0).then_with(|| order(8)).then_with(|| order(16)).then_with(|| order(SHORT_MAX - 7))
     }
 }

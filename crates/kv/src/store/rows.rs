@@ -75,7 +75,9 @@ pub(super) struct RecordHead {
 impl RecordHead {
     pub(super) fn decode(key: &[u8], stored: &[u8]) -> io::Result<Self> {
         let read = |reader: &mut SliceReader<'_>| {
-            let [_, create_revision, version] = [reader.varint()?, reader.varint()?, reader.varint()?];
+            let _mod_revision = reader.varint()?;
+            let create_revision = reader.varint()?;
+            let version = reader.varint()?;
             let lease = reader.optional(SliceReader::varint)?.map(LeaseId::from);
             let length = usize::try_from(reader.varint()?).map_err(|_| Error::Short)?;
             let cost = cost(key, reader.bytes(length)?);
@@ -118,6 +120,7 @@ pub(super) struct Advance {
 wire_struct!(Advance { recovery, revision, last_lease });
 
 impl Advance {
+    /// Whether the lease was granted before this move, and so came from the backup.
     pub(super) fn follows(&self, lease: LeaseId) -> bool {
         u64::from(lease) <= self.last_lease
     }

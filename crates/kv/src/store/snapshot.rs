@@ -84,7 +84,8 @@ pub(super) fn write(
             batched += change.record.cost(&key);
             batch.push(change);
         } else {
-            write_field(out, &key).and_then(|()| write_field(out, &value))?;
+            write_field(out, &key)?;
+            write_field(out, &value)?;
         }
     }
     write_history(view, batch, out)?;
@@ -111,9 +112,10 @@ pub(super) fn read(snapshot: &mut dyn Read) -> io::Result<Rows<'_>> {
         if key.is_empty() {
             return Ok(None);
         }
-        if key <= std::mem::replace(&mut last, key.clone()) || key >= END {
+        if key <= last || key >= END {
             return Err(invalid("the rows of the snapshot are out of order"));
         }
+        last = key.clone();
         convert(&key, read_field(snapshot)?).map(Some)
     };
     Ok(Box::new(std::iter::from_fn(move || next().transpose())))
@@ -143,7 +145,8 @@ fn read_field(snapshot: &mut dyn Read) -> io::Result<Bytes> {
         return Err(invalid("a row of the snapshot is too long"));
     }
     let mut field = vec![0; length];
-    snapshot.read_exact(&mut field).map(|()| field.into())
+    snapshot.read_exact(&mut field)?;
+    Ok(field.into())
 }
 
 /// Its last byte is the version.

@@ -19,7 +19,7 @@ use crate::types::error::{Refusal, Size};
 use crate::types::message::{BATCH_CALLS_MAX, Reply};
 use crate::types::txn::{Kind, OpResult, TxnResult};
 use crate::types::wire::{self, Packed, Wire};
-use crate::{Condition, Entry, Keys, LeaseId, Limits, Revision, Txn, Usage};
+use crate::{Condition, Entry, Keys, LeaseId, Limits, Op, Revision, Txn, Usage};
 
 pub(super) struct State {
     pub(super) tables: Tables,
@@ -73,15 +73,18 @@ impl State {
         self.advanced = self.get(ADVANCED)?.unwrap_or_default();
         for row in self.tables.range(&[LEASES], &[LEASES + 1])? {
             let (key, value) = row?;
-            self.deadlines
-                .insert((rows::decode::<LeaseRecord>(value)?.deadline, rows::split_numbered(&key)?.0.into()));
+            let lease = rows::decode::<LeaseRecord>(value)?;
+            let (id, _) = rows::split_numbered(&key)?;
+            self.deadlines.insert((lease.deadline, id.into()));
         }
         Ok(())
     }
 
     pub(super) fn save(&mut self) -> io::Result<()> {
         let meta = wire::encode(&Meta { usage: self.usage, last_lease: self.last_lease, now: self.now });
-        self.tables.set(META.into(), Some(meta)).map(|()| self.tables.keep())
+        self.tables.set(META.into(), Some(meta))?;
+        self.tables.keep();
+        Ok(())
     }
 
     pub(super) fn get<T: Wire>(&self, row: &[u8]) -> io::Result<Option<T>> {
@@ -99,10 +102,13 @@ impl State {
     ) -> Result<T, Refusal> {
         let before = self.usage;
         let first = self.changes.len();
-        let result = work(self).and_then(|value| match (self.usage.bytes, self.usage.limits.bytes_max) {
-            (bytes, max) if bytes > max && bytes > before.bytes => Err(Refusal::Full { bytes, max }),
-            _ => Ok(value),
-        });
+        let mut result = work(self);
+        let bytes = self.usage.bytes;
+        let max = self.usage.limits.bytes_max;
+        // A store that is over its limit still takes the writes that do not grow it, so that keys can be deleted.
+        if result.is_ok() && bytes > max && bytes > before.bytes {
+            result = Err(Refusal::Full { bytes, max });
+        }
         if result.is_err() {
             self.tables.undo();
             self.changes.truncate(first);
@@ -125,42 +131,52 @@ impl State {
         txn.check()?;
         let mut succeeded = true;
         for condition in &txn.conditions {
-            succeeded = succeeded && self.holds(condition)?;
+            if !self.holds(condition)? {
+                succeeded = false;
+                break;
+            }
         }
-        let results = self.atomically(|state| {
-            let mut read = 0;
-            let mut deleted = 0;
-            let mut run = |op: crate::Op| match op.kind {
-                Kind::Get(keys) => {
-                    let entries = state.entries(&keys, Size::Reads, &mut read)?;
-                    Ok(OpResult { count: entries.len() as u64, entries })
-                }
-                Kind::Put { key, value, lease } => state
-                    .write(&key, Some((value, lease)))
-                    .map(|()| OpResult { entries: Vec::new(), count: 1 }),
-                Kind::Delete(keys) => {
-                    let entries = state.entries(&keys, Size::Deletions, &mut deleted)?;
-                    let count = entries.len() as u64;
-                    if let (Some(first), Some(last)) = (entries.first(), entries.last()) {
-                        // The rest of the branch cannot put a key between the two.
-                        state.note_cleared(&first.key, &last.key);
-                    }
-                    entries.into_iter().try_for_each(|entry| state.write(&entry.key, None))?;
-                    Ok(OpResult { entries: Vec::new(), count })
-                }
-            };
-            let operations = if succeeded { txn.then } else { txn.otherwise };
-            // `collect` would reallocate the operations' buffer.
-            let mut results = Vec::with_capacity(operations.len());
-            operations
-                .into_iter()
-                .try_for_each(|op| run(op).map(|result| results.push(result)))
-                .map(|()| results)
-        })?;
+        let branch = if succeeded { txn.then } else { txn.otherwise };
+        let results = self.atomically(|state| state.run_branch(branch))?;
         Ok(TxnResult { succeeded, revision: self.usage.revision, results })
     }
 
-    /// Stops before a transaction that no client puts in a batch, which keeps the replies small.
+    /// Runs the operations in order. The caller undoes them after an error.
+    fn run_branch(&mut self, branch: Vec<Op>) -> Result<Vec<OpResult>, Refusal> {
+        let mut read_bytes = 0;
+        let mut deleted_bytes = 0;
+        let mut results = Vec::with_capacity(branch.len());
+        for op in branch {
+            let result = match op.kind {
+                Kind::Get(keys) => {
+                    let entries = self.entries(&keys, Size::Reads, &mut read_bytes)?;
+                    OpResult { count: entries.len() as u64, entries }
+                }
+                Kind::Put { key, value, lease } => {
+                    self.write(&key, Some((value, lease)))?;
+                    OpResult { entries: Vec::new(), count: 1 }
+                }
+                Kind::Delete(keys) => {
+                    let entries = self.entries(&keys, Size::Deletions, &mut deleted_bytes)?;
+                    let count = entries.len() as u64;
+                    if let (Some(first), Some(last)) = (entries.first(), entries.last()) {
+                        // The rest of the branch cannot put a key between the two.
+                        self.note_cleared(&first.key, &last.key);
+                    }
+                    for entry in entries {
+                        self.write(&entry.key, None)?;
+                    }
+                    OpResult { entries: Vec::new(), count }
+                }
+            };
+            results.push(result);
+        }
+        Ok(results)
+    }
+
+    /// Runs a batch, each transaction in a revision of its own.
+    ///
+    /// It stops before a transaction that no client puts in a batch, which keeps the replies small.
     pub(super) fn transact_each(&mut self, txns: Packed) -> Result<Packed, Refusal> {
         let mut replies = Scratch::default();
         for txn in txns.values().take(BATCH_CALLS_MAX).take_while(Txn::is_small_put) {
@@ -243,7 +259,9 @@ impl State {
         if history_bytes <= max {
             return Ok(());
         }
-        self.drop_history(revision, (history_bytes - max + max / 64).min(added + COMPACTED_BYTES)).map(drop)
+        let wanted = (history_bytes - max + max / 64).min(added + COMPACTED_BYTES);
+        self.drop_history(revision, wanted)?;
+        Ok(())
     }
 
     /// Takes one step towards a history that is within its limit and starts at `before`.
@@ -272,7 +290,9 @@ impl State {
         *revision = if micros > *revision { micros } else { *revision + JUMP_WITHOUT_CLOCK };
         let last_lease = if keeps_leases { self.advanced.last_lease } else { self.last_lease };
         self.advanced = Advance { recovery, revision: *revision, last_lease };
-        self.tables.set(ADVANCED.into(), Some(wire::encode(&self.advanced))).map(|()| self.tables.keep())
+        self.tables.set(ADVANCED.into(), Some(wire::encode(&self.advanced)))?;
+        self.tables.keep();
+        Ok(())
     }
 
     /// Drops whole revisions that precede `before`, until it has freed `wanted` bytes. Returns how many it has freed.
@@ -284,30 +304,40 @@ impl State {
         let mut deletions = Vec::new();
         let mut freed = 0;
         let mut oldest = oldest_revision;
-        self.tables.visit_history((&start, &end), |row, value| {
+        self.tables.visit_history(&start, &end, |row, value| {
             let (changed, key) = rows::split_numbered(row)?;
+            // Stop only at the start of a revision, so that a watch never sees a part of one.
             if freed >= wanted && changed >= oldest {
                 return Ok(false);
             }
             let change = HistoryRecord::decode_head(value)?;
-            (freed, oldest) = (freed + change.cost(row), changed + 1);
+            freed += change.cost(row);
+            oldest = changed + 1;
+            // A tombstone goes with the change that wrote it, unless the key has changed again.
             if change.put_bytes.is_none() {
                 let latest = key_row(key);
-                let deletion = self.get::<Record>(&latest)?.filter(|record| record.mod_revision == changed);
-                deletions
-                    .extend(deletion.map(|record| (rows::hash(&latest, &wire::encode(&record)), latest)));
+                if let Some(record) = self.get::<Record>(&latest)? {
+                    if record.mod_revision == changed {
+                        deletions.push((rows::hash(&latest, &wire::encode(&record)), latest));
+                    }
+                }
             }
             dropped.push((row.clone(), rows::hash(row, value)));
             Ok(true)
         })?;
         self.tables.drop_history(dropped);
-        deletions.into_iter().for_each(|(hash, row)| self.tables.replace(row, Some(hash), None));
+        for (hash, row) in deletions {
+            self.tables.replace(row, Some(hash), None);
+        }
         self.usage.history_bytes = history_bytes - freed;
         self.usage.oldest_revision = oldest;
         Ok(freed)
     }
 }
 
+/// The most history that a write drops beyond what it has added.
 const COMPACTED_BYTES: u64 = 128 << 10;
+/// About how much history one `Command::Compact` drops.
 const STEP_BYTES: u64 = 1 << 20;
+/// How far the revision moves after a restore if the wall clock is behind it.
 const JUMP_WITHOUT_CLOCK: u64 = 1_000_000_000;

@@ -15,6 +15,7 @@ use super::snapshot;
 
 pub(super) type Rows<'a> = Box<dyn Iterator<Item = io::Result<(RowKey, Bytes)>> + 'a>;
 
+/// Durable storage behind the buffer.
 pub(super) trait Database: Send + Sync {
     /// The rows as of the last write.
     fn view(&self) -> &Arc<dyn View>;
@@ -37,6 +38,7 @@ pub(super) trait Database: Send + Sync {
     fn scrub(&mut self, bytes: usize) -> io::Result<bool>;
 }
 
+/// Read access to rows.
 pub(super) trait View: Send + Sync {
     fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>>;
     /// The rows in `start..end`.
@@ -58,13 +60,22 @@ pub(super) struct Tables {
     /// Whether the buffer is full while an earlier one is being written. The next commit waits for that.
     pub(super) must_wait: bool,
     pub(super) database: Option<Box<dyn Database>>,
-    /// What the current command has replaced in the buffer, and what that added to the digest.
-    undo: Vec<(RowKey, Option<Option<Bytes>>, u64)>,
+    /// The current command's changes to the buffer, oldest first.
+    undo: Vec<Undo>,
     /// The current command's rows for the history, in any order.
     appended: Vec<(RowKey, Bytes)>,
     /// The wrapping sum of the [hashes](rows::hash) of all rows.
     digest: u64,
     scrub: Scrub,
+}
+
+/// What it takes to reverse one change to the buffer.
+struct Undo {
+    key: RowKey,
+    /// The buffer's earlier entry, if it had one.
+    replaced: Option<Option<Bytes>>,
+    /// What the change has added to the digest.
+    added: u64,
 }
 
 /// A pass over the rows, which writes keep up to date.
@@ -117,8 +128,7 @@ impl Tables {
         derive: impl FnOnce(Option<&[u8]>) -> io::Result<(Bytes, T)>,
     ) -> io::Result<T> {
         let entry = self.buffer.entry(key.clone());
-        let stored = self.database.as_ref();
-        let stored = match (&entry, stored) {
+        let stored = match (&entry, &self.database) {
             (Entry::Vacant(_), Some(database)) => database.view().get(&key)?,
             _ => None,
         };
@@ -141,6 +151,7 @@ impl Tables {
     pub(super) fn replace(&mut self, key: RowKey, old: Option<u64>, value: Option<Bytes>) {
         let new = value.as_ref().map_or((0, 0), |value| (rows::hash(&key, value), value.len()));
         let replaced = match (value, &self.database) {
+            // Without a database, a deletion has no row to hide.
             (None, None) => self.buffer.remove(&key),
             (value, _) => self.buffer.insert(key.clone(), value),
         };
@@ -162,7 +173,7 @@ impl Tables {
             self.scrub.inserted = BUFFER_BYTES.min(self.scrub.inserted + bytes);
         }
         self.buffered = self.buffered.saturating_add(bytes + ROW_BYTES);
-        self.undo.push((key, replaced, added));
+        self.undo.push(Undo { key, replaced, added });
     }
 
     /// Adds a row of the next revision to the history. It can be read after [`keep`](Self::keep).
@@ -174,14 +185,17 @@ impl Tables {
     /// buffered value, whose first clone allocates.
     pub(super) fn visit_history(
         &self,
-        (start, end): (&[u8], &[u8]),
+        start: &[u8],
+        end: &[u8],
         mut visit: impl FnMut(&RowKey, &[u8]) -> io::Result<bool>,
     ) -> io::Result<()> {
         let end = end.max(start);
-        for row in self.view().map(|view| view.range(start, end)).transpose()?.into_iter().flatten() {
-            let (key, value) = row?;
-            if !self.buffer.has_dropped(&key) && !visit(&key, &value)? {
-                return Ok(());
+        if let Some(view) = self.view() {
+            for row in view.range(start, end)? {
+                let (key, value) = row?;
+                if !self.buffer.has_dropped(&key) && !visit(&key, &value)? {
+                    return Ok(());
+                }
             }
         }
         for (key, value) in self.buffer.range(start, end) {
@@ -198,7 +212,9 @@ impl Tables {
             self.add_to_digest(key, hash.wrapping_neg());
             self.buffered = self.buffered.saturating_add(key.len() + ROW_BYTES);
         }
-        dropped.pop().into_iter().for_each(|(last, _)| self.buffer.drop_history(last));
+        if let Some((last, _)) = dropped.pop() {
+            self.buffer.drop_history(last);
+        }
     }
 
     fn add_to_digest(&mut self, key: &[u8], added: u64) {
@@ -212,7 +228,9 @@ impl Tables {
     pub(super) fn keep(&mut self) {
         let mut appended = std::mem::take(&mut self.appended);
         appended.sort_unstable_by(|a, b| a.0.cmp(&b.0));
-        appended.drain(..).for_each(|(key, value)| self.replace(key, None, Some(value)));
+        for (key, value) in appended.drain(..) {
+            self.replace(key, None, Some(value));
+        }
         appended.shrink_to(128);
         self.appended = appended;
         self.undo.clear();
@@ -222,7 +240,7 @@ impl Tables {
     /// Takes back the changes since [`keep`](Self::keep).
     pub(super) fn undo(&mut self) {
         self.appended.clear();
-        while let Some((key, replaced, added)) = self.undo.pop() {
+        while let Some(Undo { key, replaced, added }) = self.undo.pop() {
             self.add_to_digest(&key, added.wrapping_neg());
             match replaced {
                 Some(value) => self.buffer.insert(key, value),
@@ -295,8 +313,8 @@ impl Tables {
 
     pub(super) fn snapshot_with(&self, history: snapshot::History) -> SnapshotWriter {
         let view = Layer { changes: Arc::new(self.buffer.clone()), below: self.view().cloned() };
-        // In memory, a batch shares its values with the rows.
         let digest = self.digest;
+        // In memory, a batch shares its values with the rows, so it can be large.
         let batch_bytes = if view.below.is_some() { 2 << 20 } else { 128 << 20 };
         SnapshotWriter::new(move |out| snapshot::write(&view, digest, history, batch_bytes, out))
     }
@@ -325,7 +343,7 @@ impl Tables {
     }
 }
 
-/// Changes that no longer change, over the rows before them.
+/// A frozen buffer over the rows that preceded it.
 pub(super) struct Layer {
     pub(super) changes: Arc<Buffer>,
     pub(super) below: Option<Arc<dyn View>>,
@@ -352,6 +370,7 @@ fn lookup(buffer: &Buffer, view: Option<&dyn View>, key: &[u8]) -> io::Result<Op
     }
 }
 
+/// Merges the rows of `buffer` and `view` in order. The buffer's row wins for a key that both have.
 fn merged<'a>(
     buffer: &'a Buffer,
     view: Option<&'a dyn View>,

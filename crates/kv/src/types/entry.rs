@@ -1,3 +1,5 @@
+//! Keys with their values, their changes, and the encoding of typed values.
+
 use bytes::Bytes;
 use quorate_core::schema::Dropped;
 use quorate_raft::state_machine::Schema;

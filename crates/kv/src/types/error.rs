@@ -164,7 +164,15 @@ impl Size {
     }
 
     fn remedy(self) -> &'static str {
-        if self == Self::Deletions { "use `Kv::delete_in_parts`" } else { "split it" }
+        match self {
+            Self::Key => "use a shorter key",
+            Self::Value => "split it over several keys",
+            Self::Transaction | Self::Operations => "split the transaction",
+            Self::Reads => "use `Kv::scan`",
+            Self::Deletions => "use `Kv::delete_in_parts`",
+            Self::Lease => "put some keys on another lease",
+            Self::Leases => "revoke leases, or let keys share one",
+        }
     }
 
     pub(crate) fn check(self, size: u64) -> Result<(), Refusal> {

@@ -1,3 +1,5 @@
+//! The ID of a lease.
+
 use std::fmt;
 
 use super::wire::{Reader, Wire};

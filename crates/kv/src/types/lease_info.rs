@@ -1,3 +1,5 @@
+//! What a listing says about one lease.
+
 use std::time::Duration;
 
 use bytes::Bytes;

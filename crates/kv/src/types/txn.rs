@@ -88,11 +88,13 @@ impl Txn {
                 match kind {
                     Kind::Get(keys) | Kind::Delete(keys) => {
                         count(Size::Key, keys.start())?;
+                        // The end of a range may have one byte more than a key.
                         count(Size::Key, keys.end().and_then(|end| end.get(1..)).unwrap_or_default())?;
                     }
                     Kind::Put { key, .. } if key.is_empty() => return Err(Refusal::EmptyKey),
                     Kind::Put { key, value, .. } => {
-                        count(Size::Key, key).and(count(Size::Value, value))?;
+                        count(Size::Key, key)?;
+                        count(Size::Value, value)?;
                         if branch.iter().enumerate().any(|(other, op)| other != at && op.changes(key)) {
                             return Err(Refusal::DuplicateKey(key.clone()));
                         }
@@ -206,7 +208,10 @@ impl Condition {
         Self { key: copy(key), compare, target: Target::Lease(lease) }
     }
 
-    /// A key on a restored lease equals no creation and no lease, which are what its holder's guards test.
+    /// Tests the key's entry.
+    ///
+    /// A lease that came from a backup may have ended in the lost writes, so its holder's guards must fail. For a key on such a lease, the
+    /// lease and the creation revision therefore equal no value.
     pub(crate) fn holds(&self, entry: Option<&Entry>, has_restored_lease: bool) -> bool {
         let number = |field: fn(&Entry) -> u64| entry.map_or(0, field);
         let order = match (&self.target, entry) {

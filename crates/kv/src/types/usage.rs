@@ -1,3 +1,5 @@
+//! The store's limits, and how much of them it uses.
+
 use crate::Revision;
 use crate::types::wire::{Reader, Wire, wire_struct};
 

@@ -44,7 +44,8 @@ pub(crate) fn decode_with<B: Buffer, T>(
         return Err(Error::Field("format version"));
     }
     let value = read(&mut reader)?;
-    reader.finish().map(|()| value)
+    reader.finish()?;
+    Ok(value)
 }
 
 /// Encoded values, each after its length. They are decoded only where they are used.
@@ -165,7 +166,7 @@ impl<T: Wire> Wire for Vec<T> {
 
     fn read(reader: &mut Reader) -> Result<Self, Error> {
         let count = count(reader)?;
-        // An item takes more memory than input, so a large count must prove itself.
+        // An item takes more memory than input, so a large count allocates only as its items are read.
         let mut items = Self::with_capacity(count.min(128));
         for _ in 0..count {
             items.push(T::read(reader)?);

@@ -22,7 +22,7 @@ use crate::{Error, Store};
 
 pub(super) struct Batch {
     kind: Kind,
-    /// It has the batch's timers and tasks, so no caller on another one may join.
+    /// The runtime that has the batch's timers and tasks. A caller on another runtime may not join.
     runtime: Option<Handle>,
     callers: AtomicUsize,
     stage: Mutex<Stage>,
@@ -58,9 +58,9 @@ impl Wake for Signal {
 }
 
 impl Batch {
-    /// Its first caller has position 0.
+    /// Opens a batch with its first request, which has position 0.
     pub(super) fn new(kind: Kind, client: Client<Store>, request: &[u8]) -> Self {
-        // Later calls are often alike.
+        // Later requests often have about the size of the first.
         let mut requests = Vec::with_capacity(BATCH_BYTES_MAX.min((request.len() + 2) * BATCH_CALLS_MAX));
         wire::write_bytes(request, &mut requests);
         let stage = Stage::Open { client, requests, count: 1 };
@@ -100,14 +100,15 @@ impl Batch {
         matches!(*lock(&self.stage), Stage::Done(_))
     }
 
-    /// Ends its retries.
+    /// Ends the batch and its retries. An unsent call is then not done, and a sent call has an unknown outcome.
     pub(super) fn stop(&self) {
         let mut stage = lock(&self.stage);
         let replies = match *stage {
             Stage::Open { .. } => Ok(Vec::new()),
-            Stage::Sending(_) => {
-                Err(ClientError::Indeterminate("its batch has held up later writes".to_owned()).into())
-            }
+            Stage::Sending(_) => Err(ClientError::Indeterminate(
+                "the call's batch was stopped, because it held up later writes".to_owned(),
+            )
+            .into()),
             Stage::Done(_) => return,
         };
         self.finish(&mut stage, replies);
@@ -126,11 +127,10 @@ impl Batch {
                     self.advance(&mut stage);
                 }
                 if let Stage::Done(replies) = &*stage {
-                    return replies
-                        .as_ref()
-                        .map(|it| it.get(position).cloned())
-                        .map_err(Error::clone)
-                        .transpose();
+                    return match replies {
+                        Ok(replies) => replies.get(position).cloned().map(Ok),
+                        Err(error) => Some(Err(error.clone())),
+                    };
                 }
             }
             // A future that wakes itself expects a return to the scheduler.
@@ -138,11 +138,14 @@ impl Batch {
         }
     }
 
+    /// Sends the batch if it is still open, and polls the request once.
     fn advance(&self, stage: &mut Stage) {
         if let Stage::Open { client, requests, .. } = stage {
             let sending = send(self.kind, client.clone(), Packed(std::mem::take(requests).into()));
-            let panicked =
-                |_| Err(ClientError::Indeterminate("sending its batch has panicked".to_owned()).into());
+            let panicked = |_| {
+                Err(ClientError::Indeterminate("a panic occurred while the call's batch was sent".to_owned())
+                    .into())
+            };
             // Tokio defers the wake-up of a task whose budget is spent, and drops that if `block_on` returns.
             let sending = AssertUnwindSafe(unconstrained(sending)).catch_unwind();
             *stage = Stage::Sending(sending.map(move |result| result.unwrap_or_else(panicked)).boxed());

@@ -60,7 +60,7 @@ async fn follow(kv: Kv, key: Vec<u8>, lease: LeaseId) {
         if entries.first().is_none_or(|entry| entry.lease != Some(lease)) {
             return;
         }
-        // Whatever ends the wait, the next read finds the truth.
+        // An error needs no handling, because the key is read again in any case.
         let _ = scan.watch().next().await;
     }
 }

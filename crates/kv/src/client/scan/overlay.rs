@@ -1,4 +1,7 @@
-//! Lets a scan read a later revision than its own, and puts back the entries that have changed in between.
+//! Lets a scan outlast the history of its revision.
+//!
+//! The scan reads its pages at a later revision, the base, which moves forward with the store. For each unread key that has
+//! changed up to the base, the overlay keeps the entry that the key had at the scan's revision, and puts it back into the page.
 
 use std::collections::BTreeMap;
 
@@ -10,11 +13,13 @@ use crate::{Entry, Error, Keys, Kv, Revision};
 
 #[derive(Clone, Debug)]
 pub(super) struct Overlay {
+    /// The scan's revision.
     revision: Revision,
-    /// The base that it aims at, and the store's revision at the last page.
+    /// The revision that the base moves up to.
     target: Revision,
+    /// The store's revision at the last page.
     current: Revision,
-    /// The first change that it has not seen.
+    /// The revision and the key of the first change that the overlay has not seen.
     from: (Revision, Bytes),
     /// What the unread keys that have changed had at the scan's revision.
     entries: BTreeMap<Bytes, Option<Entry>>,
@@ -96,12 +101,17 @@ impl Overlay {
                 page.next = Some(key.clone());
                 break;
             }
-            (added, bytes) = (added + u64::from(entry.is_some()), bytes + cost(key, entry.as_ref()));
+            added += u64::from(entry.is_some());
+            bytes += cost(key, entry.as_ref());
             page.entries.extend(entry.clone());
         }
         page.entries.sort_by(|a, b| a.key.cmp(&b.key));
         let limit = page.entries.len().min(limit.max(1).try_into().unwrap_or(usize::MAX));
-        page.next = page.entries.drain(limit..).next().map(|entry| entry.key).or(page.next.take());
+        if let Some(first_cut) = page.entries.drain(limit..).next() {
+            page.next = Some(first_cut.key);
+        }
+
+        // The scan does not return to the keys that it has passed.
         let unread = page.next.as_ref().map(|next| self.entries.split_off(next)).unwrap_or_default();
         let read = std::mem::replace(&mut self.entries, unread);
         self.bytes -= read.iter().map(|(key, entry)| cost(key, entry.as_ref())).sum::<usize>();

@@ -16,15 +16,15 @@ pub(super) struct Read {
     pub(super) kv: Kv,
     pub(super) keys: Keys,
     pub(super) from: (Revision, Bytes),
-    /// Names the cluster whose revisions these are.
-    pub(super) log: ReadToken,
+    /// Identifies the log that the revisions belong to, so that a restore is noticed.
+    pub(super) read_token: ReadToken,
     pub(super) has_previous: bool,
     pub(super) needs_feed: bool,
 }
 
 pub(super) struct Fetched {
     pub(super) page: HistoryPage,
-    pub(super) log: ReadToken,
+    pub(super) read_token: ReadToken,
     /// After the last page, the feed continues exactly where that ends.
     pub(super) feed: Option<Subscription<StoreEvent>>,
 }
@@ -44,10 +44,11 @@ impl Reading {
             return Poll::Ready(None);
         }
         let next = self.pages.poll_recv(cx);
-        match (next, std::mem::replace(&mut self.is_awaited, true)) {
-            // That outage may be long over.
-            (Poll::Ready(Some(Err(error))), false) if error.is_transient() => Poll::Ready(None),
-            (next, _) => next,
+        let was_awaited = std::mem::replace(&mut self.is_awaited, true);
+        match next {
+            // The read failed before the watch was first awaited, so the outage may be long over.
+            Poll::Ready(Some(Err(error))) if !was_awaited && error.is_transient() => Poll::Ready(None),
+            next => next,
         }
     }
 }
@@ -65,12 +66,17 @@ impl Read {
         let mut bytes = 0;
         while bytes < BYTES_MAX {
             let fetched = self.next_page().await;
-            let next = fetched
-                .as_ref()
-                .ok()
-                .and_then(|it| Some((it.page.next.clone()?, it.log, size(&it.page.changes))));
-            let (Ok(()), Some((from, log, size))) = (pages.send(fetched), next) else { return };
-            (self.from, self.log, bytes) = (from, log, bytes + size_of::<Fetched>() + size);
+            let mut next = None;
+            if let Ok(fetched) = &fetched {
+                next = fetched.page.next.clone();
+                self.read_token = fetched.read_token;
+                bytes += size_of::<Fetched>() + size(&fetched.page.changes);
+            }
+            if pages.send(fetched).is_err() {
+                return;
+            }
+            let Some(from) = next else { return };
+            self.from = from;
         }
     }
 
@@ -83,8 +89,8 @@ impl Read {
             Query::History { keys, from }
         };
         let result = self.kv.query_and_subscribe(query).await;
-        let log = self.kv.client.read_token();
-        if self.log.partial_cmp(&log).is_none() {
+        let read_token = self.kv.client.read_token();
+        if self.read_token.partial_cmp(&read_token).is_none() {
             return Err(Error::Restored);
         }
         let (page, feed) = match result? {
@@ -95,7 +101,7 @@ impl Read {
             (other, _) => return Err(unexpected(&other)),
         };
         let feed = (self.needs_feed && page.next.is_none()).then(|| started(feed, self.keys.clone()));
-        Ok(Fetched { page, log, feed })
+        Ok(Fetched { page, read_token, feed })
     }
 }
 

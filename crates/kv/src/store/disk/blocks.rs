@@ -18,6 +18,7 @@ use super::FOREIGN;
 use crate::store::damage::Damage;
 use crate::store::tables::invalid;
 
+/// The file below the checksums.
 pub(super) trait Medium: StorageBackend {
     /// Asks that the next read of a range bypass the operating system's cache.
     fn evict(&self, offset: u64, length: u64);
@@ -87,7 +88,7 @@ impl Blocks {
         }
     }
 
-    /// Rereads about `bytes` of the known pages, and mends checksums and headers. Returns true at the end of a pass.
+    /// Rereads about `bytes` of the known pages, and repairs checksums and headers. Returns true at the end of a pass.
     pub(super) fn scrub(&self, bytes: usize) -> io::Result<bool> {
         self.check_length()?;
         let mut state = self.state();
@@ -97,7 +98,7 @@ impl Blocks {
         let first = std::mem::take(next_to_scrub);
         for (&number, group) in groups.range_mut(first / GROUP as u64..) {
             if !group.is_dirty {
-                self.mend(group_offset(number), group.checksums.as_flattened())?;
+                self.repair(group_offset(number), group.checksums.as_flattened())?;
             }
             let pages = first.max(number * GROUP as u64)..(number + 1) * GROUP as u64;
             let pages = Vec::from_iter(pages.filter(|page| group.is_known[slot(*page)]).take(left));
@@ -107,7 +108,8 @@ impl Blocks {
             for page in pages {
                 self.read_at(page_offset(page), &mut block)?;
                 if group.checksums[slot(page)] != checksum(page, &block) {
-                    (group.is_known[slot(page)], *has_bad_page) = (false, true);
+                    group.is_known[slot(page)] = false;
+                    *has_bad_page = true;
                 }
             }
             if left == 0 {
@@ -115,8 +117,9 @@ impl Blocks {
                 return Ok(false);
             }
         }
-        self.mend(0, &copies[0])?;
-        self.mend(BLOCK as u64, &copies[1]).map(|()| true)
+        self.repair(0, &copies[0])?;
+        self.repair(BLOCK as u64, &copies[1])?;
+        Ok(true)
     }
 
     /// Whether the scrub has met a bad page since the last call. The page may be free.
@@ -124,14 +127,16 @@ impl Blocks {
         std::mem::take(&mut self.state().has_bad_page)
     }
 
-    fn mend(&self, offset: u64, expected: &[u8]) -> io::Result<()> {
+    /// Rewrites the block at `offset` if the disk does not hold `expected` there.
+    fn repair(&self, offset: u64, expected: &[u8]) -> io::Result<()> {
         let mut block = [0; BLOCK];
         self.file.evict(offset, BLOCK as u64);
         self.read_at(offset, &mut block)?;
         if block == expected {
             return Ok(());
         }
-        self.file.write(offset, expected).and_then(|()| self.file.sync_data())
+        self.file.write(offset, expected)?;
+        self.file.sync_data()
     }
 
     fn compare(&self, page: u64, checksum: [u8; 4], group: &Group) -> io::Result<()> {
@@ -190,8 +195,10 @@ impl StorageBackend for Blocks {
             self.read_at(page_offset(first), &mut out[run.clone()])?;
             for (page, block) in (first..).zip(out[run].chunks(BLOCK)) {
                 let found = checksum(page, block);
-                self.with_group(page, |group| {
-                    self.compare(page, found, group).map(|()| group.is_known[slot(page)] = true)
+                self.with_group(page, |group| -> io::Result<()> {
+                    self.compare(page, found, group)?;
+                    group.is_known[slot(page)] = true;
+                    Ok(())
                 })??;
             }
         }
@@ -212,7 +219,9 @@ impl StorageBackend for Blocks {
                 let new = checksum(page, block);
                 let slot = slot(page);
                 self.with_group(page, |group| {
-                    (group.checksums[slot], group.is_known[slot], group.is_dirty) = (new, true, true);
+                    group.checksums[slot] = new;
+                    group.is_known[slot] = true;
+                    group.is_dirty = true;
                 })?;
             }
         }
@@ -223,7 +232,8 @@ impl StorageBackend for Blocks {
     fn set_len(&self, length: u64) -> io::Result<()> {
         self.damage.check()?;
         if length >= self.len()? {
-            self.file.set_len(file_length(length)).and_then(|()| self.file.sync_data())?;
+            self.file.set_len(file_length(length))?;
+            self.file.sync_data()?;
             self.state().length = length;
             return Ok(());
         }
@@ -235,7 +245,9 @@ impl StorageBackend for Blocks {
             group.is_known[slot(end)..].fill(false);
         }
         drop(state);
-        self.sync_data().and_then(|()| self.file.set_len(file_length(length)))
+        // Both copies of the header must have the shorter length before the file is cut.
+        self.sync_data()?;
+        self.file.set_len(file_length(length))
     }
 
     /// A crash tears at most one copy of the header. Both are current on return, so damage to one brings back no commit

@@ -21,7 +21,7 @@ pub(super) struct Files {
     /// starts do not make a wrong path a known one.
     marker: Locked,
     pub(super) was_marked: bool,
-    /// It protects no other memory.
+    /// Whether the marker is not empty. Relaxed ordering is enough, because the flag protects no other memory.
     has_held_data: AtomicBool,
 }
 
@@ -51,14 +51,16 @@ impl Files {
     pub(super) fn mark(&self) -> io::Result<()> {
         if !self.has_held_data() {
             self.marker.write(0, b"A quorate-kv store has kept its data beside this file.\n")?;
-            self.marker.sync_data().and_then(|()| self.sync_names())?;
+            self.marker.sync_data()?;
+            self.sync_names()?;
             self.has_held_data.store(true, Ordering::Relaxed);
         }
         Ok(())
     }
 
     pub(super) fn create_partial(&self) -> io::Result<Locked> {
-        self.remove_partial().and_then(|()| Locked::exclusive(&beside(&self.path, PARTIAL)))
+        self.remove_partial()?;
+        Locked::exclusive(&beside(&self.path, PARTIAL))
     }
 
     pub(super) fn remove_partial(&self) -> io::Result<()> {
@@ -115,7 +117,10 @@ impl Files {
 
 pub(super) fn marker_length(path: &Path) -> io::Result<Option<u64>> {
     let marker = beside(&resolve(path)?, MARKER);
-    marker.try_exists()?.then(|| Ok(marker.metadata()?.len())).transpose()
+    if !marker.try_exists()? {
+        return Ok(None);
+    }
+    Ok(Some(marker.metadata()?.len()))
 }
 
 /// Follows symbolic links, also to a missing file, so that a replacement stays on the same device.
@@ -135,8 +140,10 @@ fn beside(path: &Path, suffix: &str) -> PathBuf {
 }
 
 fn remove(path: &Path) -> io::Result<()> {
-    fs::remove_file(path)
-        .or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        result => result,
+    }
 }
 
 pub(super) enum Format {

@@ -82,7 +82,8 @@ impl Redb {
         }
         // Closing commits, which reads redb's own tables.
         drop((view, copy));
-        self.damage.check().map(|()| next)
+        self.damage.check()?;
+        Ok(next)
     }
 
     fn new(database: redb::Database, blocks: Blocks, damage: &Damage) -> Self {
@@ -115,7 +116,8 @@ impl Redb {
         let view = self.view()?;
         let mut digest = 0u64;
         for row in view.range(&[], END)? {
-            digest = digest.wrapping_add(row.map(|(key, value)| rows::hash(&key, &value))?);
+            let (key, value) = row?;
+            digest = digest.wrapping_add(rows::hash(&key, &value));
         }
         if digest == self.head()?.0 { Ok(()) } else { Err(self.damage.report(WRONG_DIGEST)) }
     }
@@ -175,6 +177,7 @@ impl Redb {
     /// Drops the rows up to and including `last`.
     fn drop_history(&self, table: &mut Table<'_>, last: &[u8]) -> Result<(), redb::Error> {
         table.retain_in(..=last, |_, _| false)?;
+        // A block is stored under its last row, so the first remaining block can still hold dropped rows. Rewrite it without them.
         let first = table.first()?.map(|(key, value)| verified(key.value(), value.value(), &self.damage));
         let rows = first.map(|block| history_block::decode(&block?)).transpose()?.unwrap_or_default();
         append_history(table, rows.iter().filter(|(key, _)| **key > *last).map(|(key, value)| (key, value)))

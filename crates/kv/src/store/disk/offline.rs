@@ -64,7 +64,10 @@ fn summarize(path: &Path, file: Locked, verify: bool, reads: Sender<usize>) -> i
             let old = Format1::open(Overlay::new(file, Some(reads))?, &damage)?;
             let mut meta = None;
             for row in old.rows(if verify { &[] } else { META })? {
-                meta = row.map(|(key, value)| (*key == *META).then_some(value))?.or(meta);
+                let (key, value) = row?;
+                if *key == *META {
+                    meta = Some(value);
+                }
             }
             (1, None, old.checkpoint.clone(), meta)
         }
@@ -78,7 +81,8 @@ fn summarize(path: &Path, file: Locked, verify: bool, reads: Sender<usize>) -> i
         }
     };
     let mut state = State::new(Tables::default());
-    state.tables.set(META.into(), meta).and_then(|()| state.load())?;
+    state.tables.set(META.into(), meta)?;
+    state.load()?;
     let checkpoint = checkpoint.map(|stored| Checkpoint::from_bytes(&stored)).transpose()?;
     Ok(Summary { format, checkpoint, usage: state.usage, digest })
 }

@@ -62,7 +62,7 @@ impl Model {
     fn command(&mut self) -> Command {
         let key = self.key();
         let other = self.key();
-        let lease = self.memory.0.state.last_lease.into();
+        let lease = self.memory.machine.state.last_lease.into();
         let longest = if self.rng.index(20) == 0 { 20_000 } else { 600 };
         let value = vec![self.rng.next_u64() as u8; self.rng.index(longest)];
         Command::Txn(match self.rng.index(20) {
@@ -82,17 +82,17 @@ impl Model {
     fn apply(&mut self, store: &mut Store, commands: usize) -> io::Result<()> {
         for _ in 0..commands {
             let command = self.command();
-            let now = self.memory.0.state.now + Duration::from_millis(50);
+            let now = self.memory.machine.state.now + Duration::from_millis(50);
             let context = [ApplyContext::new(1, SystemTime::UNIX_EPOCH, now)];
             let expected = self.memory.apply_with(vec![StoreCommand(command.clone())], &context);
-            assert_eq!(store.0.apply(vec![StoreCommand(command)], &context)?[0].0, expected[0].0);
+            assert_eq!(store.machine.apply(vec![StoreCommand(command)], &context)?[0].0, expected[0].0);
         }
         Ok(())
     }
 
     /// Panics at a wrong answer.
     fn compare(&mut self, store: &Store) -> io::Result<()> {
-        let usage = self.memory.0.state.usage;
+        let usage = self.memory.machine.state.usage;
         let revision = self.rng.range(usage.oldest_revision..usage.revision + 1);
         let history = |keys| Query::History { keys, from: (revision, Bytes::new()) };
         let range = Query::Range { keys: Keys::all(), revision: Some(revision), limit: 100 };
@@ -100,18 +100,18 @@ impl Model {
         for query in gets.chain([Query::Usage, range, history(self.key().into()), history(Keys::all())]) {
             match store.query(StoreQuery(query.clone())).0 {
                 Reply::Refused(Refusal::Storage(cause)) => {
-                    return Err(store.0.check_damage().expect_err(&cause));
+                    return Err(store.machine.check_damage().expect_err(&cause));
                 }
                 reply => assert_eq!(reply, self.memory.query(StoreQuery(query)).0),
             }
         }
-        assert_eq!(store.0.state_digest()?, self.memory.state_digest());
-        assert!(store.0.snapshot()?.into_bytes()? == self.memory.snapshot());
+        assert_eq!(store.machine.state_digest()?, self.memory.state_digest());
+        assert!(store.machine.snapshot()?.into_bytes()? == self.memory.snapshot());
         Ok(())
     }
 
     fn restore(&self, store: &mut Store) -> io::Result<()> {
-        store.0.restore(&mut self.memory.snapshot().reader()).and_then(|()| flush(store))
+        store.machine.restore(&mut self.memory.snapshot().reader()).and_then(|()| flush(store))
     }
 
     /// Replaces the file with what release 0.1.2 leaves after a crash.
@@ -144,11 +144,11 @@ fn seeds(count: u64) -> impl Iterator<Item = u64> {
 }
 
 fn flush(store: &mut Store) -> io::Result<()> {
-    store.0.commit(&Checkpoint::default(), true)
+    store.machine.commit(&Checkpoint::default(), true)
 }
 
 fn scrub(store: &mut Store) -> io::Result<()> {
-    while !store.0.scrub(20_000)? {}
+    while !store.machine.scrub(20_000)? {}
     Ok(())
 }
 
@@ -173,7 +173,7 @@ fn answers_and_digests_do_not_depend_on_flushes_restores_migrations_or_the_scrub
         let mut store = model.open();
         for round in 0..12 {
             let mut steps = 0..2000;
-            while !store.0.scrub(3000).unwrap() {
+            while !store.machine.scrub(3000).unwrap() {
                 model.apply(&mut store, 1).unwrap();
                 if model.rng.index(40) == 0 {
                     flush(&mut store).unwrap();
@@ -182,7 +182,7 @@ fn answers_and_digests_do_not_depend_on_flushes_restores_migrations_or_the_scrub
             }
             model.compare(&store).unwrap();
             if round % 4 == 1 {
-                let earlier = store.0.snapshot().unwrap();
+                let earlier = store.machine.snapshot().unwrap();
                 model.restore(&mut store).unwrap();
                 model.memory.restore(earlier.into_bytes().unwrap()).unwrap();
             } else if round % 4 > 1 {
@@ -207,10 +207,10 @@ fn answers_do_not_depend_on_flushes_in_progress_and_a_finished_one_is_in_the_fil
             let mut flushes = Vec::new();
             for _ in 0..1 + model.rng.index(4) {
                 model.apply(&mut store, 15).unwrap();
-                flushes.push(store.0.start_flush(&Checkpoint::default()).unwrap());
+                flushes.push(store.machine.start_flush(&Checkpoint::default()).unwrap());
                 model.compare(&store).unwrap();
                 if model.rng.index(2) == 0 {
-                    store.0.commit(&Checkpoint::default(), false).unwrap();
+                    store.machine.commit(&Checkpoint::default(), false).unwrap();
                 }
             }
             flushes.pop().unwrap().wait().unwrap();
@@ -228,8 +228,9 @@ fn no_write_follows_a_failed_flush() {
     let mut model = Model::new(1);
     let mut store = model.filled();
     fs::remove_file(&model.path).unwrap();
-    let first = store.0.start_flush(&Checkpoint::default()).unwrap();
-    let second = store.0.state.tables.start_flush(&Checkpoint::default()).and_then(|flush| flush.wait());
+    let first = store.machine.start_flush(&Checkpoint::default()).unwrap();
+    let second =
+        store.machine.state.tables.start_flush(&Checkpoint::default()).and_then(|flush| flush.wait());
     assert!(is_corruption(&first.wait().unwrap_err()) && is_corruption(&second.unwrap_err()));
     model.restore(&mut store).and_then(|()| model.compare(&store)).unwrap();
 }
@@ -241,7 +242,7 @@ fn a_snapshot_without_history_is_that_of_a_compacted_store() {
         let mut store = model.filled();
         model.apply(&mut store, 20).unwrap();
         let snapshot = store.snapshot_without_history().unwrap().unwrap().into_bytes().unwrap();
-        let state = &mut model.memory.0.state;
+        let state = &mut model.memory.machine.state;
         state.compact_before(state.usage.revision).and_then(|()| state.save()).unwrap();
         assert!(snapshot == model.memory.snapshot());
     }
@@ -255,7 +256,7 @@ fn a_snapshot_does_not_depend_on_the_size_of_its_batches() {
         store.restore(model.memory.snapshot()).unwrap();
         model.apply(&mut store, 60).unwrap();
         for batch_bytes in [1, 5000] {
-            let tables = &store.0.state.tables;
+            let tables = &store.machine.state.tables;
             let mut out = Vec::new();
             snapshot::write(tables, tables.digest(), snapshot::History::Whole, batch_bytes, &mut out)
                 .unwrap();
@@ -279,7 +280,7 @@ fn examine_reads_both_formats_after_a_crash_and_changes_nothing() {
             let found = examine(&model.path, verify, &mut |bytes| read = bytes).unwrap();
             assert_eq!(
                 (found.format, found.digest, found.usage),
-                (format, digest, model.memory.0.state.usage)
+                (format, digest, model.memory.machine.state.usage)
             );
             assert!(found.checkpoint.is_some() && read > 0 && fs::read(&model.path).unwrap() == before);
         }
@@ -297,7 +298,7 @@ fn the_layout_of_the_file_is_frozen() {
     let put = |op| Command::Txn(Txn::new().then(op));
     let grant = Command::Grant(Duration::from_secs(1));
     let commands = [grant, put(Op::put("a", "u")), put(Op::put_with_lease("a", "v", 1.into()))];
-    store.0.apply(commands.map(StoreCommand).into(), &[ApplyContext::default(); 3]).unwrap();
+    store.machine.apply(commands.map(StoreCommand).into(), &[ApplyContext::default(); 3]).unwrap();
     flush(&mut store).unwrap();
     drop(store);
 

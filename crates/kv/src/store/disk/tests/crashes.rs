@@ -143,14 +143,14 @@ fn an_interrupted_repair_can_be_repeated() {
     let snapshot = model.memory.snapshot();
     // During the restore, and before its commit.
     for length in [snapshot.len() / 2, snapshot.len()] {
-        assert_eq!(model.open().0.restore(&mut &snapshot[..length]).is_ok(), length == snapshot.len());
-        assert!(is_corruption(&model.open().0.checkpoint().unwrap_err()) && !aside.exists());
+        assert_eq!(model.open().machine.restore(&mut &snapshot[..length]).is_ok(), length == snapshot.len());
+        assert!(is_corruption(&model.open().machine.checkpoint().unwrap_err()) && !aside.exists());
     }
     // Between the two renames.
     model.restore(&mut model.open()).unwrap();
     fs::rename(&model.path, model.path.with_extension("partial")).unwrap();
     let mut store = model.open();
-    assert!(store.0.is_at_known_path() && store.0.checkpoint().unwrap().is_none());
+    assert!(store.machine.is_at_known_path() && store.machine.checkpoint().unwrap().is_none());
     model.restore(&mut store).and_then(|()| model.compare(&store)).unwrap();
     assert!(fs::read(aside).unwrap() == damaged && !model.path.with_extension("damaged-2").exists());
 }

@@ -27,9 +27,9 @@ fn after_any_damage_each_answer_is_right_or_reports_corruption_and_a_restore_hea
             is_verified =
                 examined.inspect_err(|error| assert!(is_corruption(error) || harm == Harm::Delete)).is_ok();
             store = model.open();
-            assert!(store.0.is_at_known_path());
+            assert!(store.machine.is_at_known_path());
         }
-        if !matches!(store.0.checkpoint(), Ok(None)) {
+        if !matches!(store.machine.checkpoint(), Ok(None)) {
             let used = (0..2).try_for_each(|_| {
                 model.compare(&store)?;
                 model.apply(&mut store, 20)?;
@@ -40,9 +40,12 @@ fn after_any_damage_each_answer_is_right_or_reports_corruption_and_a_restore_hea
                 continue;
             };
             assert!(is_corruption(&error) && !is_verified, "{error}");
-            assert!(is_corruption(&store.0.check_damage().unwrap_err()) && store.0.snapshot().is_err());
+            assert!(
+                is_corruption(&store.machine.check_damage().unwrap_err())
+                    && store.machine.snapshot().is_err()
+            );
         }
-        let damaged = fs::read(&model.path).ok().filter(|_| store.0.check_damage().is_err());
+        let damaged = fs::read(&model.path).ok().filter(|_| store.machine.check_damage().is_err());
         model.restore(&mut store).and_then(|()| model.compare(&store)).unwrap();
         assert!(fs::read(model.path.with_extension("damaged-1")).ok() == damaged);
     }
@@ -58,8 +61,8 @@ fn a_migration_does_not_accept_damage() {
         let damaged = fs::read(&model.path).unwrap();
         match Store::open(&model.path, 0) {
             // The node notices that an empty store is behind its log.
-            Ok(store) if store.0.checkpoint().unwrap().is_none() => {
-                assert_eq!(store.0.state.usage.revision, 1)
+            Ok(store) if store.machine.checkpoint().unwrap().is_none() => {
+                assert_eq!(store.machine.state.usage.revision, 1)
             }
             Ok(store) => model.compare(&store).unwrap(),
             Err(error) => {
@@ -91,9 +94,10 @@ fn the_scrub_and_a_snapshot_find_a_missing_row_and_a_read_finds_a_moved_one() {
         assert!(is_corruption(&scrub(&mut model.open()).unwrap_err()));
         assert!(is_corruption(&examine(&model.path, true, &mut drop).unwrap_err()));
         let store = model.open();
-        assert_eq!(store.0.state.entry(&"moved".into()).is_err(), is_moved);
+        assert_eq!(store.machine.state.entry(&"moved".into()).is_err(), is_moved);
         assert!(
-            store.0.snapshot().and_then(|view| view.into_bytes()).is_err() && store.0.check_damage().is_err()
+            store.machine.snapshot().and_then(|view| view.into_bytes()).is_err()
+                && store.machine.check_damage().is_err()
         );
     }
     model.restore(&mut model.open()).unwrap();
@@ -125,10 +129,10 @@ fn the_scrub_finds_what_the_cache_hides_and_the_fourth_repair_is_refused() {
 fn a_wrong_path_a_foreign_file_and_a_newer_format_do_not_heal() {
     let mut model = Model::new(1);
     for _ in 0..2 {
-        assert!(!model.open().0.is_at_known_path());
+        assert!(!model.open().machine.is_at_known_path());
     }
     drop(model.filled());
-    assert!(!Store::open(&model.path, 0).unwrap().0.is_at_known_path());
+    assert!(!Store::open(&model.path, 0).unwrap().machine.is_at_known_path());
     let mut newer = fs::read(&model.path).unwrap();
     newer[15] = 3;
     let checksum = xxhash_rust::xxh3::xxh3_64(&newer[..4092]) as u32;
@@ -144,7 +148,7 @@ fn a_wrong_path_a_foreign_file_and_a_newer_format_do_not_heal() {
     }
     fs::write(&model.path, [0; 20_000]).unwrap();
     assert!(is_corruption(&Store::open(&model.path, 0).unwrap_err()));
-    assert!(is_corruption(&model.open().0.checkpoint().unwrap_err()));
+    assert!(is_corruption(&model.open().machine.checkpoint().unwrap_err()));
 }
 
 #[test]
@@ -168,15 +172,15 @@ fn the_scrub_reports_a_cached_bad_page_only_if_it_is_in_use() {
         model.apply(&mut store, 80).unwrap();
         let value = Bytes::from([vec![1; 200_000], b"THE END".to_vec()].concat());
         for value in [Some(value), None].into_iter().take(if is_live { 1 } else { 2 }) {
-            store.0.state.tables.set(b"kz"[..].into(), value).unwrap();
-            store.0.state.tables.keep();
+            store.machine.state.tables.set(b"kz"[..].into(), value).unwrap();
+            store.machine.state.tables.keep();
             flush(&mut store).and_then(|()| scrub(&mut store)).unwrap();
         }
         let mut bytes = fs::read(&model.path).unwrap();
         let at = bytes.windows(7).position(|text| text == b"THE END").unwrap();
         bytes[at] ^= 1;
         fs::write(&model.path, bytes).unwrap();
-        assert_eq!(store.0.state.tables.get(b"kz").unwrap().is_some(), is_live);
+        assert_eq!(store.machine.state.tables.get(b"kz").unwrap().is_some(), is_live);
         assert_eq!(scrub(&mut store).err().map(|error| is_corruption(&error)), is_live.then_some(true));
         if !is_live {
             model.apply(&mut store, 20).and_then(|()| flush(&mut store)).unwrap();
@@ -200,7 +204,7 @@ fn the_newer_header_counts_and_garbage_over_both_is_damage() {
     }
     fs::write(&model.path, [&[0xff; 8192], &old[8192..]].concat()).unwrap();
     assert!(is_corruption(&examine(&model.path, true, &mut drop).unwrap_err()));
-    assert!(is_corruption(&model.open().0.checkpoint().unwrap_err()));
+    assert!(is_corruption(&model.open().machine.checkpoint().unwrap_err()));
     fs::write(model.path.with_extension("marker"), "").unwrap();
     assert!(Store::open_healing(&model.path, 0).unwrap_err().to_string().contains("another program"));
 }
