@@ -179,7 +179,7 @@ async fn an_application_that_does_not_end_is_cancelled() {
     let node = cluster.node(0);
     let stopping = node.stopping();
     let (result, ..) = tokio::join!(node.run_until(pending::<()>()), stopping, node.shutdown());
-    assert!(matches!(result, Err(Error::NotDrained)));
+    assert!(matches!(result, Err(Error::NotDrained { .. })));
 }
 
 #[tokio::test(start_paused = true)]

@@ -7,11 +7,14 @@ use quorate_raft::storage::Storage;
 
 use super::directory::{Directory, Kind, Marker};
 use super::node::{Resources, blocking};
-use super::registry::{Slot, Terms};
+use super::registry::{Admission, Slot};
 use super::{Cluster, Error, Handle};
 
 impl Cluster {
-    /// Takes a name, and returns whether the service may form. `is_stored` says whether it has data here.
+    /// Reserves a service's name, and returns whether the service may bootstrap. `is_stored` says whether it has data here.
+    ///
+    /// A service that bootstraps where it once had data would serve an empty state in place of the lost one. In doubt, it may
+    /// therefore only join its peers.
     pub(super) async fn admit<'a>(
         &'a self,
         resources: &Resources,
@@ -27,35 +30,54 @@ impl Cluster {
         let is_removed = is_listed(&self.config.removing);
         let is_new = !is_stored && !markers.iter().any(|marker| marker.service == name);
         let guessable_secret = self.config.guessable_secret();
-        let is_new_node = !is_stored && markers.is_empty() && directory.filled_groups().is_empty();
-        let doubt = match is_new {
-            false => (!is_stored).then_some(LOST),
+        let is_new_node = !is_stored && markers.is_empty() && directory.groups_with_data().is_empty();
+        let bootstrap_ban = if is_stored {
+            None
+        } else if !is_new {
+            Some(LOST)
+        } else if is_new_node && guessable_secret.is_some() {
             // An empty node may still join an existing cluster that has this secret.
-            true if is_new_node && guessable_secret.is_some() => guessable_secret,
-            true if !is_added && directory.was_deleted(name) => Some(DELETED),
+            guessable_secret
+        } else if is_added {
+            None
+        } else if directory.was_deleted(name) {
+            Some(DELETED)
+        } else if directory.is_pending(name) {
             // A first start may have ended after a later service had formed.
-            true if is_added || directory.is_pending(name) => None,
-            true => self.has_unclaimed_data(directory, &markers).then_some(UNCLAIMED),
+            None
+        } else if self.has_unclaimed_data(directory, &markers) {
+            Some(UNCLAIMED)
+        } else {
+            None
         };
         let is_added = is_added && is_new && !self.config.await_restore;
-        let slot = self.registry.claim(name, Terms { kind, doubt, is_added, is_removed })?;
-        markers.iter().try_for_each(|marker| check_against(marker, name, kind))?;
-        let mut expected = Vec::from_iter(resources.directory.filled_groups());
+        let slot = self.registry.claim(name, Admission { kind, bootstrap_ban, is_added, is_removed })?;
+        for marker in &markers {
+            check_against(marker, name, kind)?;
+        }
+
+        // A client of one of these groups keeps trying, because its service may start soon.
+        let mut expected = Vec::from_iter(resources.directory.groups_with_data());
         expected.extend(kind.group);
         expected.extend(self.config.adding.iter().filter_map(|name| super::config::group_of(name).ok()));
         self.registry.name_services_on(&resources.transport, expected);
-        if let Some(warning) = guessable_secret.filter(|_| doubt != guessable_secret) {
-            tracing::warn!(service = name, "{warning}");
+        // A secret that is the reason for the ban is logged below.
+        if bootstrap_ban != guessable_secret {
+            if let Some(warning) = guessable_secret {
+                tracing::warn!(service = name, "{warning}");
+            }
         }
-        match doubt {
-            Some(doubt) => tracing::warn!(service = name, "{doubt}"),
+        match bootstrap_ban {
+            Some(reason) => tracing::warn!(service = name, "{reason}"),
             None if is_new => directory.set_pending(name).map_err(|error| slot.failed(error))?,
             None => {}
         }
-        if let Some(group) = kind.group.filter(|_| !is_stored && !directory.filled_groups().is_empty()) {
-            self.until_healed(directory, group).await?;
+        if let Some(group) = kind.group {
+            if !is_stored && !directory.groups_with_data().is_empty() {
+                self.until_healed(directory, group).await?;
+            }
         }
-        Ok((slot, doubt.is_none()))
+        Ok((slot, bootstrap_ban.is_none()))
     }
 
     /// Whether there is data that belongs to none of the started services. It may be the next one's, under another name.
@@ -63,7 +85,10 @@ impl Cluster {
         let started = self.registry.kinds();
         // The sharded service's name is only a label.
         markers.iter().any(|marker| marker.kind != Kind::SHARDED && !started.contains_key(&marker.service))
-            || directory.filled_groups().iter().any(|group| !started.values().any(|kind| kind.owns(*group)))
+            || directory
+                .groups_with_data()
+                .iter()
+                .any(|group| !started.values().any(|kind| kind.owns(*group)))
     }
 
     /// A corrupt log takes no new group until the earlier services have healed it.
@@ -81,6 +106,7 @@ impl Cluster {
     }
 }
 
+/// Refuses a service that conflicts with one that has had data here.
 fn check_against(marker: &Marker, name: &str, kind: Kind) -> Result<(), InvalidConfig> {
     let Marker { service, kind: stored } = marker;
     let allowed = if service == name && stored != kind.name {

@@ -67,7 +67,7 @@ impl Cluster {
     pub(super) async fn hand_over_and_shut_down(&self, limit: Duration) -> Result<Stop, UnsafeToStop> {
         let start = Instant::now();
         loop {
-            // While a node asks for a reservation, it holds up the others.
+            // A request for a reservation holds up the other nodes, so check without one first.
             let mut answer = self.safe_to_stop().await;
             if answer.is_err() {
                 let groups = self.registry.groups();
@@ -85,7 +85,7 @@ impl Cluster {
 
     /// Whether the other nodes could keep serving without this node, so that a stop should wait until that is safe.
     pub(super) async fn can_outlast_stop(&self) -> bool {
-        if self.config.size >= TOLERANT_VOTERS {
+        if self.config.size >= FAULT_TOLERANT_VOTERS_MIN {
             return true;
         }
         let groups = self.registry.groups();
@@ -126,26 +126,30 @@ impl<S: StateMachine> Group for Node<S> {
 async fn hand_over_vote(group: &dyn Group) {
     let node = group.id();
     let Some(members) = members(group).await else { return };
-    let is_needed = is_voter(&members, node) && members.voters().count() < TOLERANT_VOTERS;
-    let Some(spare) = best_spare(&members).filter(|_| is_needed) else { return };
+    let is_needed = is_voter(&members, node) && members.voters().count() < FAULT_TOLERANT_VOTERS_MIN;
+    if !is_needed {
+        return;
+    }
+    let Some(spare) = best_spare(&members) else { return };
     let change = Change::new().add_learner(node, "").add_voter(spare, "").if_version(members.version);
-    match timeout(HAND_OVER_MAX, group.change_members(change)).await {
+    match timeout(HAND_OVER_TIMEOUT, group.change_members(change)).await {
         Ok(Ok(_)) => tracing::info!(%spare, "gave this node's vote to a spare, before a stop"),
         Ok(Err(error)) => tracing::warn!(%spare, %error, "cannot give this node's vote to a spare"),
         Err(_) => tracing::warn!(%spare, "the spare has not taken this node's vote yet"),
     }
 }
 
+/// Whether the group can keep a majority without this node: it has enough voters or a spare that answers, or this node has no vote.
 async fn can_outlast_stop(group: &dyn Group) -> bool {
     let Some(members) = members(group).await else { return false };
-    members.voters().count() >= TOLERANT_VOTERS
+    members.voters().count() >= FAULT_TOLERANT_VOTERS_MIN
         || members.nodes.iter().any(|member| member.role == MemberRole::Learner && member.lag.is_some())
         || !is_voter(&members, group.id())
 }
 
 /// The leader's member list, unless there is no leader.
 async fn members(group: &dyn Group) -> Option<Members> {
-    timeout(MEMBERS_MAX, group.members()).await.ok()?.ok()
+    timeout(MEMBERS_TIMEOUT, group.members()).await.ok()?.ok()
 }
 
 fn is_voter(members: &Members, node: NodeId) -> bool {
@@ -159,8 +163,8 @@ fn best_spare(members: &Members) -> Option<NodeId> {
 }
 
 /// The fewest voters that have a majority without one of them.
-const TOLERANT_VOTERS: usize = 3;
-const MEMBERS_MAX: Duration = Duration::from_secs(2);
-const HAND_OVER_MAX: Duration = Duration::from_secs(5);
+const FAULT_TOLERANT_VOTERS_MIN: usize = 3;
+const MEMBERS_TIMEOUT: Duration = Duration::from_secs(2);
+const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 const SHUTDOWN_RESERVATION: Duration = Duration::from_secs(30);

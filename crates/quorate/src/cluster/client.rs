@@ -1,3 +1,5 @@
+//! The client of a cluster, for a process that is not one of its nodes.
+
 use std::fmt;
 use std::sync::Arc;
 

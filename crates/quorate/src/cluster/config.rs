@@ -1,3 +1,5 @@
+//! A node's settings, their validation, and the Raft config that follows from them. `settings` loads them.
+
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -142,6 +144,7 @@ impl Config {
         }
     }
 
+    /// Checks `advertise`, and adds the port of `listen` if it has none.
     pub(super) fn advertised(&self) -> Result<Option<String>, InvalidConfig> {
         let Some(address) = &self.advertise else { return Ok(None) };
         let address = match address.trim_matches(['[', ']']).parse::<IpAddr>() {
@@ -154,9 +157,9 @@ impl Config {
         let is_reachable = has_port && !is_unspecified;
         InvalidConfig::require(is_reachable, "advertise", &address, "an address that peers can reach")?;
         let is_ipv4 = |address: &str| address.parse::<SocketAddr>().ok().map(|it| it.is_ipv4());
-        let is_heard = !(is_ipv4(&self.listen) == Some(true) && is_ipv4(&address) == Some(false));
+        let is_listened_on = !(is_ipv4(&self.listen) == Some(true) && is_ipv4(&address) == Some(false));
         InvalidConfig::require(
-            is_heard,
+            is_listened_on,
             "advertise",
             &address,
             "an IPv4 address, unless `listen` is one of IPv6 such as [::]:7000",
@@ -242,6 +245,7 @@ impl Checkable for Config {
         self.check_common()?;
         let mut bound = self.clone();
         if port("listen", &self.listen)? == 0 {
+            // The port is not known before the bind, and any port will do to check the seed.
             bound.set_bound_port("any:1");
         }
         check_seed(&bound.seed)?;
@@ -296,21 +300,23 @@ fn scale_timeouts(config: &mut quorate_raft::Config, round_trip: Duration) {
 /// Checks a seed for TCP.
 pub(super) fn check_seed(seed: &str) -> Result<(), InvalidConfig> {
     required("seed", seed)?;
-    Seed::new(seed, 1).addresses.iter().try_for_each(|address| {
-        InvalidConfig::require(port("seed", address)? > 0, "seed", address, "a port above 0")
-    })
+    for address in &Seed::new(seed, 1).addresses {
+        InvalidConfig::require(port("seed", address)? > 0, "seed", address, "a port above 0")?;
+    }
+    Ok(())
 }
 
+/// Checks the form of an address, and returns its port. An error names `field`.
 pub(super) fn port(field: &'static str, address: &str) -> Result<u16, InvalidConfig> {
     let is_host = |host: &str| {
         let is_name = host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
         !host.is_empty() && (is_name || (host.starts_with('[') && host.ends_with(']')))
     };
-    let parts =
-        address.trim().trim_start_matches("tcp://").rsplit_once(':').filter(|(host, _)| is_host(host));
-    parts
-        .and_then(|(_, port)| port.parse().ok())
-        .ok_or_else(|| InvalidConfig::new(field, address, "host:port, or [address]:port for IPv6"))
+    let invalid = || InvalidConfig::new(field, address, "host:port, or [address]:port for IPv6");
+    match address.trim().trim_start_matches("tcp://").rsplit_once(':') {
+        Some((host, port)) if is_host(host) => port.parse().map_err(|_| invalid()),
+        _ => Err(invalid()),
+    }
 }
 
 /// A service's Raft group. `quorate-admin --service` derives the same. It has 48 bits, so it is below a sharded service's groups.

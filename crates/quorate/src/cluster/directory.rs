@@ -22,7 +22,7 @@ pub(super) struct Directory {
     pub(super) log: Log,
     pub(super) node: NodeId,
     /// The groups that had entries when it was opened. A group that waits for its peers has none.
-    filled_groups: Vec<u64>,
+    groups_with_data: Vec<u64>,
     /// The services whose data this process has deleted.
     deleted: Mutex<BTreeSet<String>>,
 }
@@ -61,28 +61,37 @@ impl Directory {
             }
             _ => BoxError::from(error),
         })?;
-        let mut filled_groups = Vec::new();
+        let mut groups_with_data = Vec::new();
         for group in log.groups() {
-            // A sharded service can have thousands of ranges. A group that cannot be read reports that at its start, or heals.
+            // The ranges of a sharded service are not read, because there can be thousands. A group that was not read counts as
+            // having data. If it is damaged, it reports that at its start, or heals.
             let replica =
-                (group <= SHARDED_METADATA).then(|| Replica::read(log.group(group), false).ok()).flatten();
+                if group <= SHARDED_METADATA { Replica::read(log.group(group), false).ok() } else { None };
             if replica.as_ref().and_then(|replica| replica.name).is_some_and(|name| name != cluster) {
                 return Err("its data belongs to a cluster with another name, and was not changed; use that name or an \
                             empty directory, or rename a copy with `quorate-admin clone`"
                     .into());
             }
-            filled_groups.extend(replica.is_none_or(|replica| replica.last.index > 0).then_some(group));
+            if replica.is_none_or(|replica| replica.last.index > 0) {
+                groups_with_data.push(group);
+            }
         }
-        filled_groups.sort_unstable();
-        Ok(Self { node: identify(&path, &log, node)?, path, log, filled_groups, deleted: Mutex::default() })
+        groups_with_data.sort_unstable();
+        Ok(Self {
+            node: identify(&path, &log, node)?,
+            path,
+            log,
+            groups_with_data,
+            deleted: Mutex::default(),
+        })
     }
 
     /// The groups that had entries when it was opened, and were not deleted since.
-    pub(super) fn filled_groups(&self) -> Vec<u64> {
+    pub(super) fn groups_with_data(&self) -> Vec<u64> {
         self.log
             .groups()
             .into_iter()
-            .filter(|group| self.filled_groups.binary_search(group).is_ok())
+            .filter(|group| self.groups_with_data.binary_search(group).is_ok())
             .collect()
     }
 
@@ -92,7 +101,7 @@ impl Directory {
 
     /// Whether any service has had data here.
     pub(super) fn has_data(&self) -> io::Result<bool> {
-        Ok(!self.filled_groups().is_empty() || !self.markers()?.is_empty())
+        Ok(!self.groups_with_data().is_empty() || !self.markers()?.is_empty())
     }
 
     pub(super) fn is_pending(&self, service: &str) -> bool {
@@ -114,7 +123,7 @@ impl Directory {
     /// Whether a recovery or restore has made this node the group's only voter, and no other node has got a vote since.
     pub(super) fn has_only_recovered_copy(&self, group: u64) -> bool {
         // A log that cannot be read must be deletable, or it would never heal.
-        self.filled_groups().contains(&group)
+        self.groups_with_data().contains(&group)
             && Replica::read(self.log.group(group), false)
                 .is_ok_and(|it| it.is_only_copy() && it.is_successor())
     }
@@ -125,7 +134,7 @@ impl Directory {
 
     pub(super) fn delete(&self, service: &str) -> Result<(), BoxError> {
         let group = group_of(service)?;
-        if self.filled_groups().contains(&group) {
+        if self.groups_with_data().contains(&group) {
             self.deleted.lock().unwrap_or_else(PoisonError::into_inner).insert(service.to_owned());
         }
         let is_own = |name: &String| {
@@ -138,7 +147,9 @@ impl Directory {
             })
         };
         let files = names(&self.path)?.into_iter().filter(is_own).map(|name| self.path.join(name));
-        files.filter(|file| !file.is_dir()).try_for_each(fs::remove_file)?;
+        for file in files.filter(|file| !file.is_dir()) {
+            fs::remove_file(file)?;
+        }
         if self.log.groups().contains(&group) {
             self.log.remove_group(group)?;
         }
@@ -146,6 +157,8 @@ impl Directory {
     }
 }
 
+/// Returns the node's ID, and records it in `ID_FILE`.
+///
 /// Raft's groups record the node's ID with a checksum. The file is for the leaderless store, whose node may have no group.
 fn identify(path: &Path, log: &Log, configured: Option<NodeId>) -> Result<NodeId, BoxError> {
     let has_groups = !log.groups().is_empty();
@@ -158,19 +171,25 @@ fn identify(path: &Path, log: &Log, configured: Option<NodeId>) -> Result<NodeId
             );
         }
     };
-    if let Some(recorded) = recorded.filter(|id| configured.is_some_and(|other| other != *id)) {
-        if has_leaderless_data(path)? {
+    if let (Some(recorded), Some(configured)) = (recorded, configured) {
+        if recorded != configured && has_leaderless_data(path)? {
             return Err(format!(
                 "`node` differs from {recorded}, whose data this is; correct it, or delete {ID_FILE}"
             )
             .into());
         }
     }
-    let owner = configured.or(recorded).filter(|_| !has_groups).map_or_else(|| log.node_id(), Ok)?;
+    let owner = match configured.or(recorded) {
+        Some(id) if !has_groups => id,
+        _ => log.node_id()?,
+    };
     // Without the file, only the leaderless store can tell whether the ID is right.
     if recorded != Some(owner) && (has_groups || !has_leaderless_data(path)?) {
         // With a group, the node must start on a full disk too.
-        write_id(path, owner).or_else(|error| if has_groups { Ok(()) } else { Err(error) })?;
+        match write_id(path, owner) {
+            Err(error) if !has_groups => return Err(error.into()),
+            _ => {}
+        }
     }
     Ok(configured.unwrap_or(owner))
 }

@@ -1,3 +1,5 @@
+//! The error of a cluster's calls.
+
 use std::path::PathBuf;
 
 use quorate_core::{InvalidConfig, Outcome};
@@ -46,10 +48,12 @@ pub enum Error {
     #[error("the node was told to stop before it had finished starting")]
     Stopping,
     /// The node has stopped, but the application had to be cancelled.
-    #[error(
-        "the application was cancelled, because it had not ended within `stop_timeout` or before a second signal"
-    )]
-    NotDrained,
+    #[error("the application was cancelled, because {reason}")]
+    #[non_exhaustive]
+    NotDrained {
+        /// What has ended the wait for it: `stop_timeout`, or a second signal.
+        reason: String,
+    },
     /// The list of members is not available.
     #[error("cannot list the members: {source}")]
     #[non_exhaustive]

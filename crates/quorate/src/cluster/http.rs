@@ -12,7 +12,7 @@ use hyper::service::service_fn;
 use hyper::{Method, Response, StatusCode, header};
 use hyper_util::rt::TokioIo;
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
-use quorate_driver::handle::{Task, UnsafeToStop};
+use quorate_driver::handle::{Task, Unhealthy, UnsafeToStop};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Mutex;
 use tokio::task::{AbortHandle, JoinSet};
@@ -67,12 +67,18 @@ impl Routes {
             tokio::select! {
                 biased;
                 Some(_) = tasks.join_next() => open.retain(|task| !task.is_finished()),
-                _ = upkeep.tick() => RECORDER.iter().for_each(PrometheusHandle::run_upkeep),
+                _ = upkeep.tick() => {
+                    if let Some(recorder) = &*RECORDER {
+                        recorder.run_upkeep();
+                    }
+                }
                 accepted = listener.accept() => match accepted {
                     Ok((stream, _)) => {
                         // Idle connections must not keep a probe out, so the oldest makes room.
                         if open.len() >= CONNECTIONS_MAX {
-                            open.pop_front().iter().for_each(AbortHandle::abort);
+                            if let Some(oldest) = open.pop_front() {
+                                oldest.abort();
+                            }
                         }
                         open.push_back(tasks.spawn(Arc::clone(&self).serve(stream)));
                     }
@@ -110,16 +116,22 @@ impl Routes {
             _ if method != Method::GET && method != Method::HEAD => {
                 (StatusCode::METHOD_NOT_ALLOWED, "use GET\n".to_owned())
             }
-            "/live" => verdict(
-                self.registry.health().or_else(|why| if why.is_stopped() { Err(why) } else { Ok(()) }),
-            ),
-            "/ready" => verdict(self.lifecycle.health().and_then(|()| self.registry.health())),
-            "/safe-to-stop" => verdict(self.safe_to_stop().await),
+            "/live" => probe_response(self.liveness()),
+            "/ready" => probe_response(self.lifecycle.health().and_then(|()| self.registry.health())),
+            "/safe-to-stop" => probe_response(self.safe_to_stop().await),
             "/metrics" => (StatusCode::OK, self.metrics()),
             _ => (
                 StatusCode::NOT_FOUND,
                 "the routes are /live, /ready, /safe-to-stop and /metrics\n".to_owned(),
             ),
+        }
+    }
+
+    /// Fails only if a service has stopped. A restart does not help a node that is unhealthy for another reason.
+    fn liveness(&self) -> Result<(), Unhealthy> {
+        match self.registry.health() {
+            Err(why) if why.is_stopped() => Err(why),
+            _ => Ok(()),
         }
     }
 
@@ -141,7 +153,7 @@ impl Routes {
     }
 }
 
-fn verdict(result: Result<(), impl Display>) -> (StatusCode, String) {
+fn probe_response(result: Result<(), impl Display>) -> (StatusCode, String) {
     match result {
         Ok(()) => (StatusCode::OK, "ok\n".to_owned()),
         Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),

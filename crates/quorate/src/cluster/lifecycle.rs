@@ -107,13 +107,16 @@ impl Lifecycle {
         self.requested(Urgency::Planned).await + self.delay + self.timeout
     }
 
-    /// Waits until the stop no longer waits for the application.
-    pub(super) async fn overdue(&self) {
+    /// Waits until the stop no longer waits for the application, and returns the reason.
+    pub(super) async fn overdue(&self) -> String {
         let deadline = self.deadline().await;
         tokio::select! {
             biased;
-            _ = self.requested(Urgency::Forced) => {}
-            () = sleep_until(deadline) => {}
+            _ = self.requested(Urgency::Forced) => "a second signal came before it had ended".to_owned(),
+            () = sleep_until(deadline) => format!(
+                "it had not ended within `stop_timeout` ({:?}); end it on `Cluster::stopping`, or raise that setting",
+                self.timeout
+            ),
         }
     }
 }

@@ -101,16 +101,20 @@ impl State {
         if entry.has_data() {
             return problem.to_owned();
         }
-        let is_unannounced = entry.counts() && self.entries.values().any(Entry::has_data);
-        match entry.terms.doubt {
-            Some(doubt) => format!("{problem} ({doubt})"),
+        let is_unannounced = entry.is_required() && self.entries.values().any(Entry::has_data);
+        match entry.admission.bootstrap_ban {
+            Some(reason) => format!("{problem} ({reason})"),
             None if is_unannounced => format!("{problem} ({NOT_IN_ADDING})"),
             None => problem.to_owned(),
         }
     }
 
     fn health(&self, entry: &Entry) -> Result<(), Unhealthy> {
-        match entry.service.as_ref().map_or(Err(Unhealthy::new(STARTING)), |it| it.health()) {
+        let health = match &entry.service {
+            Some(service) => service.health(),
+            None => Err(Unhealthy::new(STARTING)),
+        };
+        match health {
             Err(why) if !why.is_stopped() => Err(Unhealthy::new(self.explain(entry, &why.to_string()))),
             health => health,
         }
@@ -123,18 +127,20 @@ struct Entry {
     service: Option<Arc<dyn Service>>,
     /// Its Raft node, if it has exactly one.
     group: Option<Arc<dyn Group>>,
-    terms: Terms,
+    admission: Admission,
     /// Whether the directory has been told that it has data.
     is_marked: bool,
 }
 
-/// The terms on which a service starts.
+/// What was decided about a service before its start.
 #[derive(Clone, Copy)]
-pub(super) struct Terms {
+pub(super) struct Admission {
     pub(super) kind: Kind,
-    /// Why it must not start empty.
-    pub(super) doubt: Option<&'static str>,
+    /// Why the service must not bootstrap, which is to start empty.
+    pub(super) bootstrap_ban: Option<&'static str>,
+    /// Whether the service is in `Config::adding`, and new to this node.
     pub(super) is_added: bool,
+    /// Whether the service is in `Config::removing`.
     pub(super) is_removed: bool,
 }
 
@@ -144,8 +150,8 @@ impl Entry {
     }
 
     /// Whether it counts in the node's health and stop checks. During a rolling upgrade that adds or removes it, too few nodes run it.
-    fn counts(&self) -> bool {
-        !self.terms.is_removed && (!self.terms.is_added || self.has_data())
+    fn is_required(&self) -> bool {
+        !self.admission.is_removed && (!self.admission.is_added || self.has_data())
     }
 }
 
@@ -157,12 +163,15 @@ pub(super) struct Slot<'a> {
 }
 
 impl Registry {
-    pub(super) fn claim<'a>(&'a self, name: &'a str, terms: Terms) -> Result<Slot<'a>, Error> {
+    /// Reserves a name. Two names with the same hash would share a Raft group, so they count as equal.
+    pub(super) fn claim<'a>(&'a self, name: &'a str, admission: Admission) -> Result<Slot<'a>, Error> {
         let hash = group_of(name)?;
         let mut state = self.lock();
         let is_free = state.entries.keys().all(|other| group_of(other) != Ok(hash));
         InvalidConfig::require(is_free, "service", name, "a name that no other service of this node has")?;
-        state.entries.insert(name.to_owned(), Entry { service: None, group: None, terms, is_marked: false });
+        state
+            .entries
+            .insert(name.to_owned(), Entry { service: None, group: None, admission, is_marked: false });
         Ok(Slot { registry: self, name, group: None })
     }
 
@@ -179,25 +188,25 @@ impl Registry {
         state.publish_names();
     }
 
-    /// The Raft nodes of the services that count.
+    /// The Raft nodes of the required services.
     pub(super) fn groups(&self) -> Vec<Arc<dyn Group>> {
-        self.counted().into_iter().filter_map(|(_, entry)| entry.group).collect()
+        self.required().into_iter().filter_map(|(_, entry)| entry.group).collect()
     }
 
     pub(super) fn kinds(&self) -> BTreeMap<String, Kind> {
-        self.lock().entries.iter().map(|(name, entry)| (name.clone(), entry.terms.kind)).collect()
+        self.lock().entries.iter().map(|(name, entry)| (name.clone(), entry.admission.kind)).collect()
     }
 
-    /// The services that have data for the first time in this process.
-    pub(super) fn take_filled(&self) -> Vec<(String, Kind)> {
-        let mut filled = Vec::new();
+    /// The services that have data for the first time in this process. The caller writes their markers.
+    pub(super) fn take_unmarked(&self) -> Vec<(String, Kind)> {
+        let mut unmarked = Vec::new();
         for (name, entry) in &mut self.lock().entries {
             if !entry.is_marked && entry.has_data() {
                 entry.is_marked = true;
-                filled.push((name.clone(), entry.terms.kind));
+                unmarked.push((name.clone(), entry.admission.kind));
             }
         }
-        filled
+        unmarked
     }
 
     pub(super) fn status(&self) -> Status {
@@ -211,40 +220,48 @@ impl Registry {
 
     #[cfg(feature = "cluster-http")]
     pub(super) fn group(&self, name: &str) -> Option<u64> {
-        self.lock().entries.get(name)?.terms.kind.group
+        self.lock().entries.get(name)?.admission.kind.group
     }
 
     pub(super) fn health(&self) -> Result<(), Unhealthy> {
         if self.lock().is_closed {
             return Err(Unhealthy::stopped("the node is stopping"));
         }
-        let entries = self.counted();
+        let entries = self.required();
         if entries.is_empty() {
-            return Err(Unhealthy::new(NO_SERVICE));
+            return Err(Unhealthy::new(self.why_no_required_service()));
         }
-        let problems = Vec::from_iter(
-            entries.iter().filter_map(|(name, entry)| Some((name, self.lock().health(entry).err()?))),
-        );
-        let text = Vec::from_iter(problems.iter().map(|(name, why)| format!("{name}: {why}"))).join("; ");
-        match problems.iter().map(|(_, why)| why.is_stopped()).max() {
-            None => Ok(()),
-            Some(true) => Err(Unhealthy::stopped(text)),
-            Some(false) => Err(Unhealthy::new(text)),
+        let mut problems = Vec::new();
+        let mut has_stopped = false;
+        for (name, entry) in &entries {
+            let health = self.lock().health(entry);
+            if let Err(why) = health {
+                has_stopped |= why.is_stopped();
+                problems.push(format!("{name}: {why}"));
+            }
         }
+        if problems.is_empty() {
+            return Ok(());
+        }
+        let text = problems.join("; ");
+        Err(if has_stopped { Unhealthy::stopped(text) } else { Unhealthy::new(text) })
     }
 
     /// All nodes reserve in the order of the names, so two of them cannot each hold what the other waits for.
     pub(super) async fn reserve_stop(&self, time: Duration) -> Result<(), UnsafeToStop> {
-        let entries = self.counted();
+        let entries = self.required();
         if entries.is_empty() && !self.lock().is_closed {
-            return Err(UnsafeToStop::new(NO_SERVICE));
+            return Err(UnsafeToStop::new(self.why_no_required_service()));
         }
         // A refusal should leave no reservation in an earlier service.
         if time.is_zero() || entries.len() > 1 {
             try_join_all(entries.iter().map(|(name, entry)| self.reserve(name, entry, Duration::ZERO)))
                 .await?;
         }
-        for (name, entry) in entries.iter().filter(|_| !time.is_zero()) {
+        if time.is_zero() {
+            return Ok(());
+        }
+        for (name, entry) in &entries {
             self.reserve(name, entry, time).await?;
         }
         Ok(())
@@ -272,11 +289,15 @@ impl Registry {
         stops.into_iter().flatten().collect()
     }
 
-    fn counted(&self) -> Vec<(String, Entry)> {
+    fn why_no_required_service(&self) -> &'static str {
+        if self.lock().entries.is_empty() { NO_SERVICE } else { NO_REQUIRED_SERVICE }
+    }
+
+    fn required(&self) -> Vec<(String, Entry)> {
         let entries = &self.lock().entries;
         entries
             .iter()
-            .filter(|(_, entry)| entry.counts())
+            .filter(|(_, entry)| entry.is_required())
             .map(|(name, entry)| (name.clone(), entry.clone()))
             .collect()
     }
@@ -304,11 +325,13 @@ impl Slot<'_> {
     ) -> Result<(), Error> {
         let service: Arc<dyn Service> = Arc::new(Running { handle, has_data, _server: Box::new(server) });
         {
-            let State { entries, is_closed, .. } = &mut *self.registry.lock();
-            if let Some(entry) = entries.get_mut(self.name).filter(|_| !*is_closed) {
-                entry.service = Some(service);
-                entry.group = self.group.clone();
-                return Ok(());
+            let mut state = self.registry.lock();
+            if !state.is_closed {
+                if let Some(entry) = state.entries.get_mut(self.name) {
+                    entry.service = Some(service);
+                    entry.group = self.group.clone();
+                    return Ok(());
+                }
             }
         }
         Err(Error::Stopped(service.shutdown().await))
@@ -327,6 +350,7 @@ impl Drop for Slot<'_> {
     }
 }
 
-const NO_SERVICE: &str = "no service has been started, except for those in `adding` and `removing`";
+const NO_SERVICE: &str = "no service has been started";
+const NO_REQUIRED_SERVICE: &str = "no service has been started, except for those in `adding` and `removing`";
 const STARTING: &str = "it is starting";
 const NOT_IN_ADDING: &str = "if an upgrade adds this service, list it in `adding` until all nodes run it";

@@ -9,7 +9,7 @@ use quorate_raft::{Node, StateMachine};
 use super::config::group_of;
 use super::directory::Kind;
 use super::node::{Resources, blocking};
-use super::registry::{Slot, Terms};
+use super::registry::{Admission, Slot};
 use super::{Cluster, Error};
 
 /// Each method starts this node's part of a service. All nodes must start the same services under the same names.
@@ -37,8 +37,8 @@ impl Cluster {
     pub async fn kv(&self, name: &str) -> Result<quorate_kv::Member, Error> {
         use quorate_kv::{Member, Store};
 
-        let (slot, shared, config) = self.admit_group(name, "kv").await?;
-        let path = shared.directory.path.join(format!("{name}.redb"));
+        let (slot, resources, config) = self.admit_group(name, "kv").await?;
+        let path = resources.directory.path.join(format!("{name}.redb"));
         let cache_bytes = self.config.cache_bytes;
         let store = blocking(move || Store::open_healing(path, cache_bytes)).await?;
         let mut store = store.map_err(|error| slot.failed(error))?.with_monotonic_revisions();
@@ -48,9 +48,9 @@ impl Cluster {
         if let Some(age) = self.config.history_age {
             store = store.with_history_age(age);
         }
-        let log = shared.directory.log.group(config.group);
+        let log = resources.directory.log.group(config.group);
         let server = ServerConfig::default().with_admin();
-        let member = Member::start_with(config, log, Arc::clone(&shared.transport), store, server).await;
+        let member = Member::start_with(config, log, Arc::clone(&resources.transport), store, server).await;
         let member = member.map_err(|error| slot.failed(error))?;
         slot.with_group(member.node()).fill(member.clone(), (), |member| has_data(member.node())).await?;
         self.handles.add_kv(name, &member);
@@ -98,9 +98,9 @@ impl Cluster {
     /// [`Error::Config`] for a lenient schema or a name that is invalid or in use. [`Error::Start`] if its data cannot be used.
     pub async fn raft<S: Service>(&self, name: &str, machine: S) -> Result<Node<S>, Error> {
         require_strict(machine.schema())?;
-        let (slot, shared, config) = self.admit_group(name, "raft").await?;
-        let log = shared.directory.log.group(config.group);
-        let node = Node::start(config, log, machine, Arc::clone(&shared.transport)).await;
+        let (slot, resources, config) = self.admit_group(name, "raft").await?;
+        let log = resources.directory.log.group(config.group);
+        let node = Node::start(config, log, machine, Arc::clone(&resources.transport)).await;
         let node = node.map_err(|error| slot.failed(error))?;
         let server =
             Server::start(&node, ServerConfig::default().with_admin()).map_err(|error| slot.failed(error))?;
@@ -141,10 +141,11 @@ impl Cluster {
         config.raft = self.config.raft(self.node_id(), 0);
         if let Some(seed) = &mut config.raft.seed {
             // The service has an autopilot of its own, unless `tune` has changed this one.
-            let untuned =
-                super::Config { tune: |_| {}, ..super::Config::clone(&self.config) }.raft(self.node_id(), 0);
-            seed.autopilot
-                .take_if(|autopilot| Some(*autopilot) == untuned.seed.and_then(|seed| seed.autopilot));
+            let untuned = super::Config { tune: |_| {}, ..super::Config::clone(&self.config) };
+            let untuned_seed = untuned.raft(self.node_id(), 0).seed;
+            if seed.autopilot == untuned_seed.and_then(|seed| seed.autopilot) {
+                seed.autopilot = None;
+            }
         }
         config.call_timeout = config.call_timeout.max(config.raft.election_timeout_max.saturating_mul(5));
         config.down_after = config.down_after.max(config.call_timeout);
@@ -152,18 +153,19 @@ impl Cluster {
         config.remote_admin = true;
         config.await_restore = self.config.await_restore;
         change(&mut config);
-        let shared = self.resources().await?;
+        let resources = self.resources().await?;
         let kind = Kind { name: Kind::SHARDED, group: Some(config.first_group) };
-        let stored = shared.directory.filled_groups().into_iter().filter(|group| kind.owns(*group)).count();
-        let (slot, may_form) = self.admit(&shared, name, kind, stored > 0).await?;
+        let stored =
+            resources.directory.groups_with_data().into_iter().filter(|group| kind.owns(*group)).count();
+        let (slot, may_bootstrap) = self.admit(&resources, name, kind, stored > 0).await?;
         if let Some(seed) = &mut config.raft.seed {
-            // It is restored while it runs.
-            seed.may_bootstrap = (seed.may_bootstrap && may_form) || config.await_restore;
+            // A sharded service is restored while it runs, so it must form first.
+            seed.may_bootstrap = (seed.may_bootstrap && may_bootstrap) || config.await_restore;
         }
         let server = quorate_sharded::Server::<S>::start(
             config,
-            shared.directory.log.group(0),
-            Arc::clone(&shared.transport),
+            resources.directory.log.group(0),
+            Arc::clone(&resources.transport),
         )
         .await;
         let server = server.map_err(|error| slot.failed(error))?;
@@ -186,9 +188,9 @@ impl Cluster {
     pub async fn discovery(&self, name: &str) -> Result<quorate_discovery::Discovery, Error> {
         use quorate_discovery::{Discovery, registry};
 
-        let (slot, shared, config) = self.admit_group(name, "discovery").await?;
-        let log = shared.directory.log.group(config.group);
-        let server = registry::Server::start(config, log, Arc::clone(&shared.transport)).await;
+        let (slot, resources, config) = self.admit_group(name, "discovery").await?;
+        let log = resources.directory.log.group(config.group);
+        let server = registry::Server::start(config, log, Arc::clone(&resources.transport)).await;
         let server = server.map_err(|error| slot.failed(error))?;
         let admin = Server::admin_only(server.raft()).map_err(|error| slot.failed(error))?;
         let discovery = Discovery::new(server.client());
@@ -213,37 +215,44 @@ impl Cluster {
     /// [`Error::Config`] for a name that is invalid or in use, or [`Error::Start`] if the disk fails. `Error::Config`
     /// also if a recovery or restore has left the only copy on this node, unless the name is in [`removing`](super::Config::removing).
     pub async fn delete_service(&self, name: &str) -> Result<(), Error> {
-        let shared = self.resources().await?;
+        let resources = self.resources().await?;
         let service = name.to_owned();
         let kind = Kind { name: "delete_service", group: None };
-        let _slot =
-            self.registry.claim(name, Terms { kind, doubt: None, is_added: false, is_removed: false })?;
+        // Holding the name keeps the service from starting during the deletion.
+        let _slot = self
+            .registry
+            .claim(name, Admission { kind, bootstrap_ban: None, is_added: false, is_removed: false })?;
         let group = group_of(name)?;
-        let resources = Arc::clone(&shared);
-        let is_only_copy = blocking(move || resources.directory.has_only_recovered_copy(group)).await?;
+        let is_only_copy = {
+            let resources = Arc::clone(&resources);
+            blocking(move || resources.directory.has_only_recovered_copy(group)).await?
+        };
         InvalidConfig::require(
             !is_only_copy || self.config.removing.contains(&service),
             "service",
             name,
             "another, because a recovery or restore has left its only copy on this node; to lose that data, list it in `removing`",
         )?;
-        let deleted = blocking(move || shared.directory.delete(&service)).await?;
+        let deleted = blocking(move || resources.directory.delete(&service)).await?;
         deleted.map_err(|error| Error::start(format!("the deletion of the service `{name}`"), error))
     }
 
+    /// Admits a service that is one Raft group, and returns that group's config.
     pub(super) async fn admit_group<'a>(
         &'a self,
         name: &'a str,
         kind: &'static str,
     ) -> Result<(Slot<'a>, Arc<Resources>, quorate_raft::Config), Error> {
         let group = group_of(name)?;
-        let shared = self.resources().await?;
+        let resources = self.resources().await?;
         let kind = Kind { name: kind, group: Some(group) };
-        let is_stored = shared.directory.filled_groups().contains(&group);
-        let (slot, may_form) = self.admit(&shared, name, kind, is_stored).await?;
+        let is_stored = resources.directory.groups_with_data().contains(&group);
+        let (slot, may_bootstrap) = self.admit(&resources, name, kind, is_stored).await?;
         let mut config = self.config.raft(self.node_id(), group);
-        config.seed.iter_mut().for_each(|seed| seed.may_bootstrap &= may_form);
-        Ok((slot, shared, config))
+        if let Some(seed) = &mut config.seed {
+            seed.may_bootstrap &= may_bootstrap;
+        }
+        Ok((slot, resources, config))
     }
 }
 

@@ -208,20 +208,21 @@ pub(super) fn read_text(path: &Path) -> Result<String, BoxError> {
 fn read(path: &Path) -> Result<Table, BoxError> {
     let text = read_text(path)?;
     // The error's own text quotes the line, which may have a secret.
-    toml::from_str(&text).map_err(|error| {
-        let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
-        let line = before.matches('\n').count() + 1;
-        let rest = before.rsplit('\n').next().unwrap_or_default().trim_start();
-        let field = VARIABLES.iter().find(|(field, _)| rest.starts_with(field));
-        match field {
-            Some((field, _)) if field.ends_with("secret") => {
-                format!("line {line}: `{field}` must be given once, as text in quotes")
-            }
-            Some((field, _)) => format!("line {line}, in `{field}`: {}", error.message()),
-            None => format!("line {line}: {}", error.message()),
+    toml::from_str(&text).map_err(|error| parse_error(&text, &error).into())
+}
+
+/// Describes a syntax error by its line and field.
+fn parse_error(text: &str, error: &toml::de::Error) -> String {
+    let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+    let line = before.matches('\n').count() + 1;
+    let line_start = before.rsplit('\n').next().unwrap_or_default().trim_start();
+    match VARIABLES.iter().find(|(field, _)| line_start.starts_with(field)) {
+        Some((field, _)) if is_secret(field) => {
+            format!("line {line}: `{field}` must be given once, as text in quotes")
         }
-        .into()
-    })
+        Some((field, _)) => format!("line {line}, in `{field}`: {}", error.message()),
+        None => format!("line {line}: {}", error.message()),
+    }
 }
 
 pub(super) fn required(field: &'static str, value: &str) -> Result<(), InvalidConfig> {

@@ -27,9 +27,9 @@ impl Cluster {
     /// As for [`raft`](Self::raft).
     pub async fn state_machine<S: StateMachine>(&self, name: &str, machine: S) -> Result<Node<S>, Error> {
         require_strict(machine.schema())?;
-        let (slot, shared, config) = self.admit_group(name, "raft").await?;
-        let log = shared.directory.log.group(config.group);
-        let node = Node::start(config, log, machine, Arc::clone(&shared.transport)).await;
+        let (slot, resources, config) = self.admit_group(name, "raft").await?;
+        let log = resources.directory.log.group(config.group);
+        let node = Node::start(config, log, machine, Arc::clone(&resources.transport)).await;
         let node = node.map_err(|error| slot.failed(error))?;
         let server = Server::admin_only(&node).map_err(|error| slot.failed(error))?;
         slot.with_group(&node).fill(node.clone(), server, has_data).await?;

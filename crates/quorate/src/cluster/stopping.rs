@@ -72,11 +72,11 @@ impl Cluster {
         // This statement drops the application, which begins the release of its locks.
         let output = tokio::select! {
             biased;
-            output = application.into_future() => Some(output),
-            () = self.lifecycle.overdue() => None,
+            output = application.into_future() => Ok(output),
+            reason = self.lifecycle.overdue() => Err(Error::NotDrained { reason }),
         };
         self.leave().await?;
-        output.ok_or(Error::NotDrained)
+        output
     }
 
     /// Returns a future that completes when the application should drain: after SIGTERM and [`stop_delay`](super::Config::stop_delay),
@@ -130,7 +130,7 @@ impl Cluster {
             tokio::select! {
                 biased;
                 _ = self.lifecycle.requested(Urgency::Urgent) => {}
-                () = self.until_dispensable() => {}
+                () = self.until_safe_to_stop() => {}
             }
             match self.shutdown().await {
                 Stop::Shutdown => Ok(()),
@@ -140,7 +140,7 @@ impl Cluster {
         .boxed()
     }
 
-    async fn until_dispensable(&self) {
+    async fn until_safe_to_stop(&self) {
         self.handles.release_locks().await;
         self.lifecycle.set_drained();
         if !self.can_outlast_stop().await {

@@ -43,7 +43,7 @@ impl Supervisor {
         self.lifecycle.set_closing();
         self.handles.release_locks().await;
         self.lifecycle.set_drained();
-        self.mark_filled().await;
+        self.write_markers().await;
         // The services hand their leaderships over, so the endpoint outlasts them.
         let mut stops = self.registry.close().await;
         self.handles.clear().await;
@@ -60,9 +60,13 @@ impl Supervisor {
         if let Some(routes) = self.routes {
             routes.shutdown().await;
         }
+        // Report the service that has caused the stop, or else one that has failed during it.
         let failure = failed.and_then(|name| stops.remove_entry(&name));
         let failure = failure.or_else(|| stops.into_iter().find(|(_, stop)| !matches!(stop, Stop::Shutdown)));
-        failure.map_or(Ok(()), |(service, source)| Err(Error::Service { service, source }))
+        match failure {
+            Some((service, source)) => Err(Error::Service { service, source }),
+            None => Ok(()),
+        }
     }
 
     /// Publishes the services' health until a shutdown, or until one has stopped. Returns that one's name.
@@ -70,7 +74,7 @@ impl Supervisor {
         let mut last = Status::default();
         let mut log = HealthLog::default();
         while timeout(POLL_INTERVAL, shutdown.requested()).await.is_err() {
-            self.mark_filled().await;
+            self.write_markers().await;
             let status = self.registry.status();
             for service in &status.services {
                 let earlier = last.services.iter().find(|it| it.name == service.name);
@@ -90,9 +94,11 @@ impl Supervisor {
         None
     }
 
+    /// Records in the directory which services have data.
+    ///
     /// A marker is only a safeguard, so the node runs on without it, and the next start tries again.
-    async fn mark_filled(&self) {
-        for (service, kind) in self.registry.take_filled() {
+    async fn write_markers(&self) {
+        for (service, kind) in self.registry.take_unmarked() {
             let resources = Arc::clone(&self.resources);
             let name = service.clone();
             if let Ok(Err(error)) = blocking(move || resources.directory.mark(&name, kind)).await {

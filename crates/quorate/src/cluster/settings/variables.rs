@@ -52,7 +52,7 @@ impl Variables {
         value.to_str().map(trim).ok_or_else(|| InvalidConfig::new(field, format_args!("not UTF-8"), "text"))
     }
 
-    /// They have no values, because a misspelled variable may hold a secret.
+    /// The warnings show no values, because a misspelled variable may hold a secret.
     fn warnings(&self) -> Vec<String> {
         let known = known_names();
         let is_set =
