@@ -1,3 +1,5 @@
+//! Phi accrual for one peer, with a clock and a threshold, in the form that Akka's users know.
+
 use std::time::{Duration, Instant};
 
 use quorate_core::Time;
@@ -32,14 +34,21 @@ pub struct PhiAccrual {
     config: PhiConfig,
     threshold: f64,
     detector: Phi,
-    /// The first heartbeat, which is the origin of the detector's time, and the latest.
-    heard: Option<(Instant, Instant)>,
+    /// `None` before the first heartbeat.
+    arrivals: Option<Arrivals>,
     /// The intervals of the current run of late heartbeats.
     late: Vec<Duration>,
     /// The interval with which the history was last started.
     pace: Duration,
     /// The intervals of the current run of heartbeats that came in under half of a slowed `pace`.
     early: Vec<Duration>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Arrivals {
+    /// The origin of the detector's time.
+    first: Instant,
+    last: Instant,
 }
 
 impl PhiAccrual {
@@ -121,7 +130,7 @@ impl PhiAccrual {
 
     /// Records a heartbeat that arrived `at`. It is ignored unless it is later than the previous one.
     pub fn heartbeat_at(&mut self, at: Instant) {
-        let (first, last) = self.heard.unwrap_or((at, at));
+        let Arrivals { first, last } = self.arrivals.unwrap_or(Arrivals { first: at, last: at });
         if self.is_monitoring() && at <= last {
             return;
         }
@@ -135,6 +144,7 @@ impl PhiAccrual {
         } else {
             self.early.clear();
         }
+        // Late intervals are not sampled, so without a restart the detector would never learn a slower pace.
         if self.late.len() == LATE_MAX {
             self.restart(self.late.iter().copied().fold(Duration::MAX, Duration::min));
         } else if self.early.len() == EARLY_MAX {
@@ -142,7 +152,7 @@ impl PhiAccrual {
         }
         // `Phi` does not use sequence numbers.
         self.detector.heartbeat(Beat::new(Time::ZERO + (at - first), 0));
-        self.heard = Some((first, at));
+        self.arrivals = Some(Arrivals { first, last: at });
     }
 
     /// Like [`is_available`](Self::is_available), at the given time.
@@ -152,14 +162,13 @@ impl PhiAccrual {
 
     /// Like [`phi`](Self::phi), at the given time.
     pub fn phi_at(&self, at: Instant) -> f64 {
-        self.heard.map_or(0.0, |(first, _)| {
-            self.detector.suspicion(Time::ZERO + at.saturating_duration_since(first))
-        })
+        let Some(Arrivals { first, .. }) = self.arrivals else { return 0.0 };
+        self.detector.suspicion(Time::ZERO + at.saturating_duration_since(first))
     }
 
     /// Whether a heartbeat has been recorded.
     pub fn is_monitoring(&self) -> bool {
-        self.heard.is_some()
+        self.arrivals.is_some()
     }
 
     fn restart(&mut self, pace: Duration) {
@@ -172,7 +181,7 @@ impl PhiAccrual {
     fn validated(config: PhiConfig, threshold: f64) -> Self {
         let detector = Phi::new(config);
         let pace = config.first_interval;
-        Self { config, threshold, detector, heard: None, late: Vec::new(), pace, early: Vec::new() }
+        Self { config, threshold, detector, arrivals: None, late: Vec::new(), pace, early: Vec::new() }
     }
 }
 

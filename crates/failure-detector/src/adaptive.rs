@@ -1,17 +1,22 @@
-mod expert;
-mod rhythm;
-mod tally;
+//! The default detector: it runs several predictors of the next heartbeat, and follows the one that waits least.
+//!
+//! `statistics` summarizes the arrivals, and derives each predictor's estimate. A `predictor` keeps its errors in a `histogram`, whose
+//! quantile at the target false positive rate is that predictor's safety margin. All times are in nanoseconds.
+
+mod histogram;
+mod predictor;
+mod statistics;
 
 use std::array;
 use std::time::Duration;
 
 use quorate_core::Time;
 
-use self::expert::Expert;
-use self::rhythm::{EXPERTS, FIXED, Rhythm};
+use self::predictor::Predictor;
+use self::statistics::{ArrivalStatistics, FIXED, PREDICTORS};
 use crate::detector::{Beat, Detector, after, elapsed, nanos};
-use crate::intervals::Waited;
-use crate::monitor::SPARED_INTERVALS;
+use crate::intervals::PauseBacklog;
+use crate::monitor::SAMPLED_SILENCE_INTERVALS;
 
 /// A self-tuning failure detector that targets a false positive rate. This is the default detector.
 ///
@@ -47,10 +52,13 @@ pub struct Adaptive {
     allowed: f64,
     pause: f64,
     detection_max: f64,
+    /// The number of heartbeats after which a predictor's history is halved.
     horizon: f64,
-    rhythm: Rhythm,
-    experts: Box<[Expert; EXPERTS]>,
+    statistics: ArrivalStatistics,
+    predictors: Box<[Predictor; PREDICTORS]>,
+    /// The index of the predictor that sets the deadline.
     chosen: usize,
+    /// The chosen predictor's safety margin, in units of its scale.
     score: f64,
     /// The score of the fixed timeout, which bounds what the chosen one may wait.
     fixed_score: f64,
@@ -59,12 +67,12 @@ pub struct Adaptive {
     intervals: u64,
     last: Option<Time>,
     seq: u64,
-    waited: Waited,
+    backlog: PauseBacklog,
     /// Heartbeats suppressed just before the last one.
-    spared: u64,
+    suppressed: u64,
     /// Decaying counts of allowed and observed false positives.
     budget: f64,
-    mistakes: f64,
+    false_positives: f64,
 }
 
 impl Adaptive {
@@ -78,9 +86,9 @@ impl Adaptive {
             allowed,
             pause: PAUSE_INTERVALS * interval,
             detection_max: (nanos(DETECTION_MAX) as f64).max(DETECTION_INTERVALS * interval),
-            horizon: (HORIZON_MISTAKES / allowed).clamp(HORIZON_MIN, HORIZON_MAX),
-            rhythm: Rhythm::new(interval),
-            experts: Box::new(array::from_fn(|_| Expert::new(interval))),
+            horizon: (HORIZON_FALSE_POSITIVES / allowed).clamp(HORIZON_MIN, HORIZON_MAX),
+            statistics: ArrivalStatistics::new(interval),
+            predictors: Box::new(array::from_fn(|_| Predictor::new(interval))),
             chosen: 0,
             score: 0.0,
             fixed_score: 0.0,
@@ -88,10 +96,10 @@ impl Adaptive {
             intervals: 0,
             last: None,
             seq: 0,
-            waited: Waited::default(),
-            spared: 0,
+            backlog: PauseBacklog::default(),
+            suppressed: 0,
             budget: 0.0,
-            mistakes: 0.0,
+            false_positives: 0.0,
         }
     }
 
@@ -112,15 +120,15 @@ impl Adaptive {
 
     /// Selects the predictor with the lowest mean wait.
     fn choose(&mut self) {
-        let tail = self.aim();
+        let tail = self.target_tail();
         let mut least = f64::INFINITY;
-        for (at, expert) in self.experts.iter().enumerate() {
-            let score = expert.score(tail);
+        for (at, predictor) in self.predictors.iter().enumerate() {
+            let score = predictor.score(tail);
             if at == FIXED {
                 self.fixed_score = score;
             }
             // Hysteresis: keep the current predictor unless another is clearly better.
-            let cost = expert.cost(score) * if at == self.chosen { INCUMBENT } else { 1.0 };
+            let cost = predictor.cost(score) * if at == self.chosen { HYSTERESIS } else { 1.0 };
             if cost < least {
                 least = cost;
                 self.chosen = at;
@@ -131,57 +139,64 @@ impl Adaptive {
     }
 
     /// The target tail probability, corrected by the observed false positives. Starts as if two had occurred.
-    fn aim(&self) -> f64 {
-        let steering = (self.budget + STEERING) / (self.mistakes + STEERING + 2.0);
-        self.allowed * steering.clamp(0.1, 2.0)
+    fn target_tail(&self) -> f64 {
+        let correction = (self.budget + FEEDBACK_DAMPING) / (self.false_positives + FEEDBACK_DAMPING + 2.0);
+        self.allowed * correction.clamp(0.1, 2.0)
     }
 
     /// The threshold minus this predictor's φ at `score`. Accounts for the feedback correction and for samples since
     /// the last selection.
-    fn offset(&self, expert: usize, score: f64) -> f64 {
-        self.level - raw_phi(self.experts[expert].tail_at(score))
+    fn offset(&self, predictor: usize, score: f64) -> f64 {
+        self.level - raw_phi(self.predictors[predictor].tail_at(score))
     }
 
-    fn phi(&self, expert: usize, score: f64, silence: f64) -> f64 {
-        raw_phi(self.experts[expert].tail(silence)) + self.offset(expert, score)
+    fn phi(&self, predictor: usize, score: f64, silence: f64) -> f64 {
+        raw_phi(self.predictors[predictor].tail(silence)) + self.offset(predictor, score)
     }
 
-    /// The score at which this expert reaches another level than ours.
-    fn score_at(&self, expert: usize, score: f64, level: f64) -> f64 {
-        self.experts[expert].score(libm::pow(10.0, self.offset(expert, score) - level))
+    /// The score at which a predictor reaches `level`, given the `score` at which it reaches the detector's own threshold.
+    fn score_at(&self, predictor: usize, score: f64, level: f64) -> f64 {
+        self.predictors[predictor].score(libm::pow(10.0, self.offset(predictor, score) - level))
     }
 
     /// The minimum wait during warm-up, which lasts until one false positive would be expected.
-    fn floor(&self) -> f64 {
+    fn warm_up_wait(&self) -> f64 {
         if self.intervals as f64 * self.allowed >= 1.0 {
             return 0.0;
         }
-        self.rhythm.mean() + self.pause * (PAUSE_BEATS / self.intervals.max(1) as f64).min(1.0)
+        self.statistics.mean() + self.pause * (PAUSE_BEATS / self.intervals.max(1) as f64).min(1.0)
     }
 
     /// The chosen predictor's wait, capped relative to the fixed timeout. That timeout also meets the target rate and
     /// does not overreact to a recent pause.
     fn wait(&self, score: f64, fixed_score: f64) -> f64 {
-        let longest = self.experts[FIXED].wait(fixed_score) * LENIENCE;
-        self.experts[self.chosen].wait(score).min(longest).max(self.floor()).clamp(0.0, self.detection_max)
+        let longest = self.predictors[FIXED].wait(fixed_score) * FIXED_WAIT_FACTOR_MAX;
+        self.predictors[self.chosen]
+            .wait(score)
+            .min(longest)
+            .max(self.warm_up_wait())
+            .clamp(0.0, self.detection_max)
     }
 
     fn learn(&mut self, gap: f64) {
         // With suppression, all long gaps are sampled but only a few normal ones, so long gaps get less weight.
-        let spared = std::mem::take(&mut self.spared);
-        let weight =
-            if gap > SPARED_INTERVALS * self.rhythm.mean() { 1.0 / (1.0 + spared as f64) } else { 1.0 };
+        let suppressed = std::mem::take(&mut self.suppressed);
+        let weight = if gap > SAMPLED_SILENCE_INTERVALS * self.statistics.mean() {
+            1.0 / (1.0 + suppressed as f64)
+        } else {
+            1.0
+        };
         self.budget += self.allowed * weight;
         if gap > self.wait(self.score, self.fixed_score) {
-            self.mistakes += weight;
+            self.false_positives += weight;
             self.choice_in = 0;
         }
         if self.budget > BUDGET_MAX {
             self.budget *= 0.5;
-            self.mistakes *= 0.5;
+            self.false_positives *= 0.5;
         }
-        for expert in self.experts.iter_mut() {
-            expert.learn(gap, weight, self.horizon);
+        for predictor in self.predictors.iter_mut() {
+            predictor.learn(gap, weight, self.horizon);
         }
         self.intervals += 1;
     }
@@ -190,20 +205,22 @@ impl Adaptive {
 impl Detector for Adaptive {
     fn heartbeat(&mut self, beat: Beat) {
         let gap = self.last.map(|last| elapsed(last, beat.at));
-        let waited = self.waited.is_one(gap, self.rhythm.mean());
-        let beats = beat.seq.saturating_sub(std::mem::replace(&mut self.seq, beat.seq));
+        let was_held_up = self.backlog.contains(gap, self.statistics.mean());
+        let beats = beat.seq.saturating_sub(self.seq);
+        self.seq = beat.seq;
         self.last = Some(beat.at);
-        if waited {
-            self.rhythm.pass();
-            self.spared = beats.saturating_sub(1).min(SPARED_MAX);
+        if was_held_up {
+            // The gap comes from a local pause or from suppression, and says nothing about the network.
+            self.statistics.skip_sample();
+            self.suppressed = beats.saturating_sub(1).min(SUPPRESSED_MAX);
         } else {
             if let Some(gap) = gap {
                 self.learn(gap);
             }
-            self.rhythm.push(beat, gap);
+            self.statistics.push(beat, gap);
         }
-        for (expert, expectation) in self.experts.iter_mut().zip(self.rhythm.expectations()) {
-            expert.expect(expectation);
+        for (predictor, estimate) in self.predictors.iter_mut().zip(self.statistics.estimates()) {
+            predictor.set_estimate(estimate);
         }
         match self.choice_in.checked_sub(1) {
             Some(left) => self.choice_in = left,
@@ -219,10 +236,10 @@ impl Detector for Adaptive {
         if silence >= self.detection_max {
             return f64::MAX;
         }
-        if silence < self.floor() {
+        if silence < self.warm_up_wait() {
             return 0.0;
         }
-        let fixed = self.phi(FIXED, self.fixed_score, silence / LENIENCE);
+        let fixed = self.phi(FIXED, self.fixed_score, silence / FIXED_WAIT_FACTOR_MAX);
         self.phi(self.chosen, self.score, silence).max(fixed).max(0.0)
     }
 
@@ -239,7 +256,7 @@ impl Detector for Adaptive {
 
     fn skip(&mut self, by: Duration) {
         self.last = self.last.map(|last| last + by);
-        self.waited.skip(by, self.rhythm.mean());
+        self.backlog.skip(by, self.statistics.mean());
     }
 }
 
@@ -254,16 +271,17 @@ const PAUSE_INTERVALS: f64 = 10.0;
 const PAUSE_BEATS: f64 = 300.0;
 const DETECTION_MAX: Duration = Duration::from_secs(60);
 const DETECTION_INTERVALS: f64 = 10.0;
-/// The memory in mistakes: enough that their count is steady to an eighth.
-const HORIZON_MISTAKES: f64 = 64.0;
+/// The length of the history, in allowed false positives. The standard error of this count is an eighth.
+const HORIZON_FALSE_POSITIVES: f64 = 64.0;
 const HORIZON_MIN: f64 = 16_384.0;
 const HORIZON_MAX: f64 = 4e6;
-const INCUMBENT: f64 = 0.98;
-/// How many times the wait of a fixed timeout is allowed. 1 would cost a little on a network whose jitter shifts.
-const LENIENCE: f64 = 1.5;
+/// The discount on the current predictor's cost.
+const HYSTERESIS: f64 = 0.98;
+/// The longest wait, as a multiple of the fixed timeout's. A factor of 1 does slightly worse on a network whose jitter shifts.
+const FIXED_WAIT_FACTOR_MAX: f64 = 1.5;
 const CHOICE_BEATS: u64 = 64;
-/// How many mistakes more or less than allowed it takes to halve or double the aim.
-const STEERING: f64 = 6.0;
+/// About how many false positives above or below the budget halve or double the target.
+const FEEDBACK_DAMPING: f64 = 6.0;
 const BUDGET_MAX: f64 = 256.0;
 /// Longer runs of missing heartbeats are loss, not suppression.
-const SPARED_MAX: u64 = 16;
+const SUPPRESSED_MAX: u64 = 16;

@@ -1,9 +1,11 @@
+//! The detectors of the literature other than phi accrual: a fixed timeout, Chen's, Bertier's, and a multiple of the longest interval.
+
 use std::time::Duration;
 
 use quorate_core::Time;
 
 use crate::detector::{Beat, Detector, SECOND, after, elapsed, nanos};
-use crate::intervals::{Extreme, Waited};
+use crate::intervals::{PauseBacklog, SlidingMax};
 use crate::schedule::Schedule;
 
 /// A fixed-timeout detector. Suspicion is the time since the last heartbeat, in seconds.
@@ -75,7 +77,7 @@ pub struct Chen {
     last: Option<Time>,
     /// Nanoseconds of a local pause since the last beat.
     grace: f64,
-    waited: Waited,
+    backlog: PauseBacklog,
 }
 
 impl Chen {
@@ -87,7 +89,7 @@ impl Chen {
             short: None,
             last: None,
             grace: 0.0,
-            waited: Waited::default(),
+            backlog: PauseBacklog::default(),
         }
     }
 
@@ -111,8 +113,8 @@ impl Detector for Chen {
         let gap = self.last.map(|last| elapsed(last, beat.at));
         self.grace = 0.0;
         // A heartbeat delayed by a local pause is not a network sample.
-        if self.waited.is_one(gap, self.long.interval()) {
-            self.long.pass(beat);
+        if self.backlog.contains(gap, self.long.interval()) {
+            self.long.skip_sample(beat);
         } else {
             self.long.push(beat);
         }
@@ -133,7 +135,7 @@ impl Detector for Chen {
 
     fn skip(&mut self, by: Duration) {
         self.grace += nanos(by) as f64;
-        self.waited.skip(by, self.long.interval());
+        self.backlog.skip(by, self.long.interval());
     }
 }
 
@@ -168,7 +170,7 @@ pub struct Bertier {
     delay: f64,
     variation: f64,
     grace: f64,
-    waited: Waited,
+    backlog: PauseBacklog,
 }
 
 impl Bertier {
@@ -177,7 +179,7 @@ impl Bertier {
         let schedule = Schedule::new(interval, window);
         // The first estimate of the error is a quarter of the interval.
         let variation = schedule.interval() / 4.0;
-        Self { schedule, last: None, delay: 0.0, variation, grace: 0.0, waited: Waited::default() }
+        Self { schedule, last: None, delay: 0.0, variation, grace: 0.0, backlog: PauseBacklog::default() }
     }
 
     fn due(&self, last: Time) -> f64 {
@@ -189,8 +191,8 @@ impl Detector for Bertier {
     fn heartbeat(&mut self, beat: Beat) {
         let gap = self.last.map(|last| elapsed(last, beat.at));
         self.grace = 0.0;
-        if self.waited.is_one(gap, self.schedule.interval()) {
-            self.schedule.pass(beat);
+        if self.backlog.contains(gap, self.schedule.interval()) {
+            self.schedule.skip_sample(beat);
         } else {
             let error = self.schedule.push(beat) - self.delay;
             self.delay += BERTIER_GAIN * error;
@@ -211,7 +213,7 @@ impl Detector for Bertier {
 
     fn skip(&mut self, by: Duration) {
         self.grace += nanos(by) as f64;
-        self.waited.skip(by, self.schedule.interval());
+        self.backlog.skip(by, self.schedule.interval());
     }
 }
 
@@ -231,7 +233,7 @@ impl Detector for Bertier {
 /// ```
 #[derive(Clone, Debug)]
 pub struct Longest {
-    extreme: Extreme,
+    intervals: SlidingMax,
     last: Option<Time>,
     first: u64,
 }
@@ -240,11 +242,11 @@ impl Longest {
     /// Creates a detector over the last `window` intervals (clamped to 1..=65,536). It assumes `first_interval` until
     /// it has a sample.
     pub fn new(first_interval: Duration, window: usize) -> Self {
-        Self { extreme: Extreme::new(window), last: None, first: nanos(first_interval).max(1) }
+        Self { intervals: SlidingMax::new(window), last: None, first: nanos(first_interval).max(1) }
     }
 
     fn longest(&self) -> f64 {
-        match self.extreme.max() {
+        match self.intervals.max() {
             0 => self.first as f64,
             longest => longest as f64,
         }
@@ -254,7 +256,7 @@ impl Longest {
 impl Detector for Longest {
     fn heartbeat(&mut self, beat: Beat) {
         if let Some(last) = self.last {
-            self.extreme.push(nanos(beat.at.since(last)));
+            self.intervals.push(nanos(beat.at.since(last)));
         }
         self.last = Some(beat.at);
     }
@@ -273,5 +275,5 @@ impl Detector for Longest {
 }
 
 const BERTIER_GAIN: f64 = 0.1;
-/// A microsecond: a schedule kept to the nanosecond would leave a margin of nothing.
+/// One microsecond. Without a minimum, perfectly punctual heartbeats would leave no margin.
 const VARIATION_MIN: f64 = 1e3;

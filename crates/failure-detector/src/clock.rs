@@ -1,3 +1,5 @@
+//! A clock that keeps counting while the system is suspended, so that a suspend is seen as a local pause.
+
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -10,50 +12,51 @@ use crate::detector::nanos;
 /// time on Linux and Apple systems.
 pub(crate) struct Clock {
     start: Instant,
-    sleepless: Sleepless,
+    suspend: SuspendClock,
     /// Nanoseconds of system suspend detected so far.
-    noticed: AtomicU64,
-    /// All that tokio's clock has missed, in nanoseconds.
-    missed: AtomicU64,
+    suspended_nanos: AtomicU64,
+    /// The time that Tokio's clock has not counted: system suspend, and the pauses that the user has reported.
+    missed_nanos: AtomicU64,
 }
 
 impl Clock {
     pub(crate) fn start() -> Self {
         let start = Instant::now();
-        let sleepless = Sleepless::start();
-        Self { start, sleepless, noticed: AtomicU64::new(0), missed: AtomicU64::new(0) }
+        let suspend = SuspendClock::start();
+        Self { start, suspend, suspended_nanos: AtomicU64::new(0), missed_nanos: AtomicU64::new(0) }
     }
 
     pub(crate) fn now(&self) -> Time {
-        Time::ZERO + self.start.elapsed() + Duration::from_nanos(self.missed.load(Ordering::Relaxed))
+        Time::ZERO + self.start.elapsed() + Duration::from_nanos(self.missed_nanos.load(Ordering::Relaxed))
     }
 
-    /// The same, after a look at whether the machine has slept: two more readings of the system's clocks.
-    pub(crate) fn now_awake(&self) -> Time {
-        let slept = nanos(self.sleepless.ahead());
-        let noticed = self.noticed.fetch_max(slept, Ordering::Relaxed);
-        self.miss(slept.saturating_sub(noticed));
+    /// Like `now`, but first checks for a suspend, which reads two more system clocks.
+    pub(crate) fn now_with_suspend(&self) -> Time {
+        let suspended = nanos(self.suspend.suspended());
+        // `fetch_max` lets only one of several threads count each suspend.
+        let counted = self.suspended_nanos.fetch_max(suspended, Ordering::Relaxed);
+        self.advance(suspended.saturating_sub(counted));
         self.now()
     }
 
-    /// Goes on by what tokio's clock has missed.
-    pub(crate) fn miss(&self, nanos: u64) {
+    /// Adds time that Tokio's clock has not counted.
+    pub(crate) fn advance(&self, nanos: u64) {
         if nanos > 0 {
-            self.missed.fetch_add(nanos, Ordering::Relaxed);
+            self.missed_nanos.fetch_add(nanos, Ordering::Relaxed);
         }
     }
 }
 
 /// A clock that counts system suspend, paired with std's, which does not.
 #[cfg(any(target_os = "linux", target_os = "android", target_vendor = "apple"))]
-struct Sleepless {
+struct SuspendClock {
     start: Duration,
     std: std::time::Instant,
 }
 
 #[cfg(any(target_os = "linux", target_os = "android", target_vendor = "apple"))]
 #[expect(clippy::disallowed_methods, reason = "tokio's clock may be paused, and then both have to go on")]
-impl Sleepless {
+impl SuspendClock {
     fn start() -> Self {
         let std = std::time::Instant::now();
         Self { start: Self::read(), std }
@@ -61,9 +64,9 @@ impl Sleepless {
 
     /// Time spent suspended. The read order is the reverse of `start`, so that preemption between the two reads is not
     /// mistaken for suspend.
-    fn ahead(&self) -> Duration {
-        let sleepless = Self::read().saturating_sub(self.start);
-        sleepless.saturating_sub(self.std.elapsed())
+    fn suspended(&self) -> Duration {
+        let with_suspend = Self::read().saturating_sub(self.start);
+        with_suspend.saturating_sub(self.std.elapsed())
     }
 
     fn read() -> Duration {
@@ -76,17 +79,17 @@ impl Sleepless {
     }
 }
 
-/// Elsewhere std's clock does so itself.
+/// On other systems, std's clock counts a suspend itself.
 #[cfg(not(any(target_os = "linux", target_os = "android", target_vendor = "apple")))]
-struct Sleepless;
+struct SuspendClock;
 
 #[cfg(not(any(target_os = "linux", target_os = "android", target_vendor = "apple")))]
-impl Sleepless {
+impl SuspendClock {
     fn start() -> Self {
         Self
     }
 
-    fn ahead(&self) -> Duration {
+    fn suspended(&self) -> Duration {
         Duration::ZERO
     }
 }

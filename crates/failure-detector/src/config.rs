@@ -1,10 +1,12 @@
+//! The detector's settings and their validation, and the choice of an algorithm and a threshold from them.
+
 use std::fmt::Debug;
 use std::time::Duration;
 
 use quorate_core::{Checkable, InvalidConfig, Time};
 
 use crate::detector::SECOND;
-use crate::monitor::EARLY_PARTS;
+use crate::monitor::EARLY_DIVISOR;
 use crate::{Adaptive, AnyDetector, Beat, Custom, Detector, Error, Method, Phi, PhiConfig};
 
 /// Failure detector settings: a target false positive rate or a maximum detection time.
@@ -16,7 +18,7 @@ use crate::{Adaptive, AnyDetector, Beat, Custom, Detector, Error, Method, Phi, P
 /// use std::time::Duration;
 /// use quorate_failure_detector::Config;
 /// // Detect as quickly as possible with about one false positive per hour.
-/// let leaders = Config::for_mistakes_per_hour(1.0);
+/// let leaders = Config::for_false_positives_per_hour(1.0);
 /// // Detect within three seconds, whatever the false positive rate.
 /// let failover = Config::for_detection_within(Duration::from_secs(3));
 /// assert!(failover.interval < leaders.interval);
@@ -117,10 +119,12 @@ impl PartialEq for Aim {
         match (self, other) {
             (Self::MistakesPerHour(one), Self::MistakesPerHour(other)) => one == other,
             (Self::DetectWithin(one), Self::DetectWithin(other)) => one == other,
-            (Self::Level(one, level), Self::Level(other, at)) => (one, level) == (other, at),
-            (Self::Phi(one, level), Self::Phi(other, at)) => (one, level) == (other, at),
-            (Self::Custom(one, level), Self::Custom(other, at)) => {
-                std::ptr::fn_addr_eq(*one, *other) && level == at
+            (Self::Level(one, level), Self::Level(other, other_level)) => {
+                one == other && level == other_level
+            }
+            (Self::Phi(one, level), Self::Phi(other, other_level)) => one == other && level == other_level,
+            (Self::Custom(one, level), Self::Custom(other, other_level)) => {
+                std::ptr::fn_addr_eq(*one, *other) && level == other_level
             }
             _ => false,
         }
@@ -128,20 +132,27 @@ impl PartialEq for Aim {
 }
 
 impl Config {
-    /// Targets a long-run rate of `mistakes` false positives per peer per hour.
+    /// Targets a long-run `rate` of false positives per peer per hour.
     ///
     /// ```
     /// use std::time::Duration;
     /// use quorate_failure_detector::{Config, Monitor, Time};
     ///
     /// // One false positive in ten hours, with a heartbeat every 200 ms.
-    /// let config = Config::for_mistakes_per_hour(0.1).every(Duration::from_millis(200));
+    /// let interval = Duration::from_millis(200);
+    /// let config = Config::for_false_positives_per_hour(0.1).every(interval);
     /// let peer = Monitor::new(&config, Time::ZERO)?;
     /// # Ok::<(), quorate_failure_detector::Error>(())
     /// ```
-    #[doc(alias("false positive"))]
+    pub fn for_false_positives_per_hour(rate: f64) -> Self {
+        Self { aim: Aim::MistakesPerHour(rate), ..Self::default() }
+    }
+
+    /// Targets a long-run rate of `mistakes`, which are false positives, per peer per hour.
+    ///
+    /// Superseded by [`for_false_positives_per_hour`](Self::for_false_positives_per_hour), which does the same.
     pub fn for_mistakes_per_hour(mistakes: f64) -> Self {
-        Self { aim: Aim::MistakesPerHour(mistakes), ..Self::default() }
+        Self::for_false_positives_per_hour(mistakes)
     }
 
     /// Suspects a peer `time` after its last heartbeat. Sets the interval to `time / 5`, so that a false positive takes
@@ -162,7 +173,7 @@ impl Config {
             aim: Aim::DetectWithin(time),
             first_wait: default.first_wait.max(time),
             detection_max: time,
-            local_pause: half(interval),
+            local_pause: half_interval(interval),
             ..default
         }
     }
@@ -177,7 +188,7 @@ impl Config {
     pub fn every(mut self, interval: Duration) -> Self {
         self.interval = interval;
         self.first_wait = self.first_wait.max(interval.saturating_mul(3));
-        self.local_pause = self.local_pause.min(half(interval));
+        self.local_pause = self.local_pause.min(half_interval(interval));
         if !matches!(self.aim, Aim::DetectWithin(_)) {
             self.detection_max = self.detection_max.max(interval.saturating_mul(5));
         }
@@ -204,8 +215,8 @@ impl Config {
         let is_in_range = (INTERVAL_MIN..=INTERVAL_MAX).contains(&interval);
         check(is_in_range, "interval", &interval, "must be from 1 ms to 1 hour")?;
         let (holds, reason) = match aim {
-            Aim::MistakesPerHour(mistakes) => (
-                mistakes > 0.0 && mistakes <= self.beats_per_hour(),
+            Aim::MistakesPerHour(rate) => (
+                rate > 0.0 && rate <= self.beats_per_hour(),
                 "must be above zero false positives per hour, and at most one per heartbeat",
             ),
             Aim::DetectWithin(time) => {
@@ -237,11 +248,11 @@ impl Config {
         check((1..=1_000_000).contains(&peers_max), "peers_max", &peers_max, "must be from 1 to 1,000,000")
     }
 
-    /// The detector of one peer, and the level to ask it for.
+    /// A new detector for one peer, and its suspicion threshold.
     pub(crate) fn detector(&self) -> (AnyDetector, f64) {
         match self.aim {
-            Aim::MistakesPerHour(mistakes) => {
-                let level = self.level(mistakes);
+            Aim::MistakesPerHour(rate) => {
+                let level = self.level(rate);
                 (self.adaptive(level), level)
             }
             Aim::DetectWithin(time) => (Method::Fixed.build(self.interval, 0.0), time.as_secs_f64()),
@@ -264,7 +275,9 @@ impl Config {
         }
         let (mut detector, level) = self.detector();
         let arrival = |seq: u32| Time::ZERO + self.interval * seq;
-        (0..TRIAL_BEATS).for_each(|seq| detector.heartbeat(Beat::new(arrival(seq), seq.into())));
+        for seq in 0..TRIAL_BEATS {
+            detector.heartbeat(Beat::new(arrival(seq), seq.into()));
+        }
         detector.deadline(level) > Some(arrival(TRIAL_BEATS))
     }
 
@@ -291,7 +304,7 @@ impl Config {
 
     /// How long before it is due a heartbeat may be sent: the next one has to come before the longest wait is over.
     pub(crate) fn early_max(&self) -> Duration {
-        (self.interval / EARLY_PARTS).min(self.wait_max().saturating_sub(self.interval) / 2)
+        (self.interval / EARLY_DIVISOR).min(self.wait_max().saturating_sub(self.interval) / 2)
     }
 
     /// Whether the detector has nothing to learn.
@@ -302,12 +315,12 @@ impl Config {
     /// How late this process may be woken. On a good network a deadline lies little more than an interval after the
     /// last heartbeat, so a longer pause that isn't seen could be taken for the silence of every peer.
     pub(crate) fn local_pause_max(&self) -> Duration {
-        self.local_pause.min(half(self.interval))
+        self.local_pause.min(half_interval(self.interval))
     }
 
-    /// φ for so many mistakes an hour, at this interval, between the levels that make sense.
-    fn level(&self, mistakes: f64) -> f64 {
-        libm::log10(self.beats_per_hour() / mistakes).clamp(0.1, 9.0)
+    /// The threshold φ for `rate` false positives per hour at this interval, within the range that [`Adaptive`] supports.
+    fn level(&self, rate: f64) -> f64 {
+        libm::log10(self.beats_per_hour() / rate).clamp(0.1, 9.0)
     }
 
     fn beats_per_hour(&self) -> f64 {
@@ -343,7 +356,7 @@ impl Default for Config {
 }
 
 /// Half an interval, but no less than a healthy machine's timers are late.
-fn half(interval: Duration) -> Duration {
+fn half_interval(interval: Duration) -> Duration {
     (interval / 2).max(LATENESS_MIN)
 }
 

@@ -1,3 +1,5 @@
+//! The trait that all detection algorithms implement, and their shared arithmetic on nanoseconds.
+
 use std::fmt;
 use std::time::Duration;
 

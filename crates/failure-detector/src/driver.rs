@@ -1,3 +1,5 @@
+//! Runs a [`Watcher`] on Tokio, over a transport.
+
 mod host;
 mod shared;
 mod telemetry;
@@ -210,8 +212,15 @@ impl FailureDetector {
     /// This is only needed when a virtual machine was paused or migrated. Process pauses and system suspend are
     /// detected automatically. `by` is capped at one year.
     #[doc(alias("VM pause"))]
+    pub fn report_pause(&self, by: Duration) {
+        self.shared.report_pause(by.min(PAUSE_MAX));
+    }
+
+    /// Reports a pause during which the local clocks also stopped.
+    ///
+    /// Superseded by [`report_pause`](Self::report_pause), which does the same.
     pub fn stood_still(&self, by: Duration) {
-        self.shared.stood_still(by.min(PAUSE_MAX));
+        self.report_pause(by);
     }
 
     /// Whether the detector's task is still running.

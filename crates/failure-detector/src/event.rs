@@ -1,3 +1,5 @@
+//! A peer's status and its changes, and the inputs and outputs of the sans-IO watcher.
+
 use std::time::Duration;
 
 use quorate_core::{BootId, NodeId, Time};

@@ -1,3 +1,5 @@
+//! The heartbeat message and its wire format.
+
 use std::time::Duration;
 
 /// The heartbeat message that one [`Watcher`](crate::Watcher) sends to another.
@@ -34,7 +36,7 @@ impl Heartbeat {
     }
 
     /// Marks the arrival time as unreliable, so that the gap is not sampled.
-    pub(crate) const fn out_of_time(self) -> Self {
+    pub(crate) const fn unsampled(self) -> Self {
         let place = if matches!(self.place, Place::Due) { Place::AfterSpared } else { self.place };
         Self { place, ..self }
     }
@@ -47,7 +49,7 @@ impl Heartbeat {
         let [i, j, k, l] = if early > u32::MAX as u128 { [u8::MAX; 4] } else { (early as u32).to_le_bytes() };
         let place = match self.place {
             Place::Due => 0,
-            Place::AfterSpared => AFTER_SPARED,
+            Place::AfterSpared => AFTER_SUPPRESSED,
             Place::Between => BETWEEN,
         };
         [VERSION, place | if self.counts { COUNTS } else { 0 }, a, b, c, d, e, f, g, h, i, j, k, l]
@@ -58,9 +60,9 @@ impl Heartbeat {
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let ([VERSION, flags], rest) = bytes.split_first_chunk()? else { return None };
         let (seq, early) = rest.split_first_chunk()?;
-        let place = match flags & (AFTER_SPARED | BETWEEN) {
+        let place = match flags & (AFTER_SUPPRESSED | BETWEEN) {
             0 => Place::Due,
-            AFTER_SPARED => Place::AfterSpared,
+            AFTER_SUPPRESSED => Place::AfterSpared,
             _ => Place::Between,
         };
         let early = Duration::from_micros(u32::from_le_bytes(early.try_into().ok()?).into());
@@ -70,6 +72,6 @@ impl Heartbeat {
 
 const VERSION: u8 = 1;
 const COUNTS: u8 = 1;
-const AFTER_SPARED: u8 = 2;
+const AFTER_SUPPRESSED: u8 = 2;
 const BETWEEN: u8 = 4;
 const HEARTBEAT_BYTES: usize = 14;

@@ -1,3 +1,5 @@
+//! Sliding windows over heartbeat intervals, and the filters that keep misleading intervals out of them.
+
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -50,7 +52,7 @@ impl Intervals {
         let spread = self.squares * u128::from(count) - u128::from(self.sum) * u128::from(self.sum);
         // The sum of a whole window is no more than 2^62, so the cheaper signed conversion serves.
         self.mean = self.sum as i64 as f64 * self.inverse;
-        self.deviation = float(spread).sqrt() * self.inverse;
+        self.deviation = to_f64(spread).sqrt() * self.inverse;
     }
 
     /// Forgets all but the last `count`, which must be no more than are held.
@@ -79,22 +81,22 @@ impl Intervals {
     }
 }
 
-/// For numbers below 2^126. The compiler's own conversion is a call; this is four instructions, and as exact as the
-/// root needs.
-fn float(number: u128) -> f64 {
+/// Converts a number below 2^126. The compiler's conversion is a function call. This one takes four instructions, and is exact enough
+/// for the square root.
+fn to_f64(number: u128) -> f64 {
     (number >> 63) as i64 as f64 * 9_223_372_036_854_775_808.0 + (number as i64 & i64::MAX) as f64
 }
 
 /// The largest of the last values, in O(1) amortised.
 #[derive(Clone, Debug)]
-pub(crate) struct Extreme {
-    /// Falling values, each with the count at which it came.
+pub(crate) struct SlidingMax {
+    /// A monotonic queue: the position and the value of each sample that no later sample has reached.
     falling: VecDeque<(u64, u64)>,
     count: u64,
     size: u64,
 }
 
-impl Extreme {
+impl SlidingMax {
     pub(crate) fn new(size: usize) -> Self {
         Self { falling: VecDeque::new(), count: 0, size: size.clamp(1, WINDOW_MAX) as u64 }
     }
@@ -120,14 +122,14 @@ impl Extreme {
 /// A gap above two intervals creates a debt of the heartbeats that fit in it. Following gaps below a quarter of an
 /// interval repay the debt and are not sampled.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Burst {
+pub(crate) struct BurstFilter {
     debt: u32,
 }
 
-impl Burst {
-    /// Whether a gap counts, where `mean` nanoseconds are usual.
+impl BurstFilter {
+    /// Whether to sample `gap`. `mean` is the usual interval, in nanoseconds.
     #[inline]
-    pub(crate) fn counts(&mut self, gap: u64, mean: f64) -> bool {
+    pub(crate) fn admits(&mut self, gap: u64, mean: f64) -> bool {
         // Below 2^63 always, and cheaper than the unsigned conversion.
         let gap = gap.min(i64::MAX as u64) as i64 as f64;
         if gap > 2.0 * mean {
@@ -139,7 +141,7 @@ impl Burst {
         !held_back
     }
 
-    /// Beats that were due in this time may still come all at once.
+    /// Notes a local pause. The heartbeats that were due during it may arrive in a burst.
     pub(crate) fn skip(&mut self, by: Duration, mean: f64) {
         self.owe(nanos(by) as f64 + mean, mean);
     }
@@ -151,27 +153,27 @@ impl Burst {
 
 /// Identifies heartbeats queued during a local pause: the first one after it, and a burst of those due during it.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Waited {
-    is_next: bool,
+pub(crate) struct PauseBacklog {
+    has_just_paused: bool,
     debt: u32,
 }
 
-impl Waited {
-    /// The process stood still for this long, where a beat each `interval` nanoseconds is usual.
+impl PauseBacklog {
+    /// Notes a local pause. `interval` is the usual one, in nanoseconds.
     pub(crate) fn skip(&mut self, by: Duration, interval: f64) {
-        *self = Self { is_next: true, debt: beats_in(nanos(by) as f64 + interval, interval) };
+        *self = Self { has_just_paused: true, debt: beats_in(nanos(by) as f64 + interval, interval) };
     }
 
-    /// Whether the beat that ended this gap is one of them. The first beat of all is none: there is nothing before it to go by.
-    pub(crate) fn is_one(&mut self, gap: Option<f64>, interval: f64) -> bool {
-        let is_next = std::mem::take(&mut self.is_next);
+    /// Whether the heartbeat that ended `gap` was queued. A peer's first heartbeat has no gap, and does not count as queued.
+    pub(crate) fn contains(&mut self, gap: Option<f64>, interval: f64) -> bool {
+        let has_just_paused = std::mem::take(&mut self.has_just_paused);
         let Some(gap) = gap else { return false };
-        if is_next {
+        if has_just_paused {
             return true;
         }
-        let waited = self.debt > 0 && gap < interval * 0.25;
-        self.debt = if waited { self.debt - 1 } else { 0 };
-        waited
+        let is_queued = self.debt > 0 && gap < interval * 0.25;
+        self.debt = if is_queued { self.debt - 1 } else { 0 };
+        is_queued
     }
 }
 
@@ -179,7 +181,7 @@ fn beats_in(gap: f64, mean: f64) -> u32 {
     if mean > 0.0 { (gap / mean) as u32 } else { 0 }
 }
 
-/// The longest window: beats.
+/// The most heartbeats in a window.
 pub(crate) const WINDOW_MAX: usize = 1 << 16;
 
 /// Longer intervals count as this, 19 hours, so that sums of a whole window and of its squares fit their

@@ -1,7 +1,7 @@
 // The first definition of a label wins, so an item whose feature is off links to the table of features.
 #![cfg_attr(not(feature = "tokio"), doc = "[`FailureDetector`]: #features")]
 #![cfg_attr(not(feature = "tokio"), doc = "[`FailureDetector::observe`]: #features")]
-#![cfg_attr(not(feature = "tokio"), doc = "[`FailureDetector::stood_still`]: #features")]
+#![cfg_attr(not(feature = "tokio"), doc = "[`FailureDetector::report_pause`]: #features")]
 #![cfg_attr(not(feature = "tokio"), doc = "[`Handle`]: #features")]
 #![cfg_attr(not(feature = "tokio"), doc = "[`Observed`]: #features")]
 #![cfg_attr(not(feature = "tokio"), doc = "[`Transport`]: #features")]
@@ -17,7 +17,7 @@
 //! [`Config::first_wait`]: Config::first_wait
 //! [`FailureDetector`]: FailureDetector
 //! [`FailureDetector::observe`]: FailureDetector::observe
-//! [`FailureDetector::stood_still`]: FailureDetector::stood_still
+//! [`FailureDetector::report_pause`]: FailureDetector::report_pause
 //! [`Fixed`]: algorithm::Fixed
 //! [`Handle`]: Handle
 //! [`Liveness`]: Liveness

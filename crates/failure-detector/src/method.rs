@@ -1,3 +1,5 @@
+//! Choosing a built-in algorithm at run time.
+
 use std::fmt;
 use std::time::Duration;
 

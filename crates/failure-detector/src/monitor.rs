@@ -1,3 +1,7 @@
+//! Judges one peer: filters its heartbeats, feeds them to a detection algorithm, and keeps its deadline.
+//!
+//! A *sign of life* is a heartbeat or an application message. A *silence* is the time from one sign of life to the next.
+
 use std::cmp::Ordering;
 use std::time::Duration;
 
@@ -18,7 +22,8 @@ use crate::{AnyDetector, Beat, Config, Detector, Error, Heartbeat, Place, Qualit
 /// use quorate_failure_detector::protocol::Heard;
 /// use quorate_failure_detector::{BootId, Config, Monitor, Time};
 ///
-/// let config = Config::for_mistakes_per_hour(1.0).every(Duration::from_millis(100));
+/// let interval = Duration::from_millis(100);
+/// let config = Config::for_false_positives_per_hour(1.0).every(interval);
 /// let mut peer = Monitor::new(&config, Time::ZERO)?;
 /// for beat in 1..=50 {
 ///     assert_eq!(
@@ -55,27 +60,36 @@ pub struct Monitor {
     now: Time,
     /// The last sign of life.
     last: Option<Time>,
-    /// How long after the last heartbeat that was: the detector knows heartbeats alone.
-    lived_on: Duration,
-    /// The longest silence since the last heartbeat that another sign of life ended.
-    silence: Duration,
-    /// The pauses of this process that were taken off the silence.
+    /// The time from the last heartbeat to the last sign of life. The detector sees only heartbeats, so it does not know this time.
+    traffic_span: Duration,
+    /// The longest silence since the last heartbeat that an application message has ended.
+    silence_max: Duration,
+    /// The number of local pauses that were discounted from the current silence.
     pauses: u32,
     /// Deadline extensions granted for local stalls since the last sign of life.
-    lent: Duration,
-    /// Whether the judgement was put off since then.
+    extension: Duration,
+    /// Whether `defer` has been used in the current silence.
     is_deferred: bool,
-    current: Option<(BootId, u64)>,
+    /// `None` before the first heartbeat.
+    current: Option<Incarnation>,
     /// The deadline based only on messages with a boot ID. Responses have none, so they cannot decide between
     /// incarnations.
-    named_until: Time,
-    /// Heartbeats that the detector has taken in since it began anew.
-    learned: u64,
-    /// The boots before, newest first, each with its last number.
-    retired: [Option<(BootId, u64)>; RETIRED_MAX],
+    incarnation_deadline: Time,
+    /// The number of heartbeats that the detector has got since it was created or reset.
+    samples: u64,
+    /// The peer's earlier incarnations, newest first.
+    replaced: [Option<Incarnation>; REPLACED_MAX],
     quality: Quality,
     #[cfg(feature = "trace")]
     recorder: Option<Box<Recorder>>,
+}
+
+/// One run of the peer's process.
+#[derive(Clone, Copy, Debug)]
+struct Incarnation {
+    boot: BootId,
+    /// The sequence number of its last heartbeat.
+    seq: u64,
 }
 
 /// How a [`Monitor`] classified a heartbeat or message.
@@ -111,15 +125,15 @@ impl Monitor {
             deadline: now + config.first_wait,
             now,
             last: None,
-            lived_on: Duration::ZERO,
-            silence: Duration::ZERO,
+            traffic_span: Duration::ZERO,
+            silence_max: Duration::ZERO,
             pauses: 0,
-            lent: Duration::ZERO,
+            extension: Duration::ZERO,
             is_deferred: false,
             current: None,
-            named_until: Time::ZERO,
-            learned: 0,
-            retired: [None; RETIRED_MAX],
+            incarnation_deadline: Time::ZERO,
+            samples: 0,
+            replaced: [None; REPLACED_MAX],
             quality: Quality::default(),
             #[cfg(feature = "trace")]
             recorder: None,
@@ -169,50 +183,55 @@ impl Monitor {
 
     /// Records a [`Heartbeat`], taking its suppression and piggybacking fields into account.
     pub fn hear(&mut self, now: Time, boot: BootId, heartbeat: Heartbeat) -> Heard {
-        let heartbeat = if now < self.now { heartbeat.out_of_time() } else { heartbeat };
+        let heartbeat = if now < self.now { heartbeat.unsampled() } else { heartbeat };
         self.now = self.now.max(now);
         let seq = heartbeat.seq;
         if heartbeat.place == Place::Between {
-            return match self.current {
-                Some((current, last)) if current == boot && runs(seq, last) == Ordering::Equal => {
-                    if seq <= last {
-                        return Heard::Repeated;
-                    }
-                    self.current = Some((boot, seq));
-                    self.sign_of_life(now, Some(boot))
-                }
-                _ => Heard::Stale,
-            };
+            return self.hear_off_schedule(now, boot, seq);
         }
-        let early = heartbeat.early.min(self.config.interval / EARLY_PARTS);
+        // A piggybacked heartbeat counts from its scheduled time. The cap keeps a peer from postponing its own deadline.
+        let early = heartbeat.early.min(self.config.interval / EARLY_DIVISOR);
         let at = (self.now + early).max(self.last.unwrap_or_default());
         let heard = match self.current {
-            Some((current, last)) if current == boot => match runs(seq, last) {
+            Some(current) if current.boot == boot => match compare_runs(seq, current.seq) {
                 Ordering::Less => return Heard::Stale,
-                Ordering::Equal if seq <= last => return Heard::Repeated,
+                Ordering::Equal if seq <= current.seq => return Heard::Repeated,
                 Ordering::Equal => {
                     let silence = at.since(self.last.unwrap_or(at));
-                    self.quality.lived(silence, self.now.since(self.deadline));
+                    self.quality.record_silence(silence, self.now.since(self.deadline));
                     Heard::Counted
                 }
                 Ordering::Greater => self.restart(),
             },
             _ if self.is_stale(boot, seq) => return Heard::Stale,
             Some(replaced) => {
-                self.retire(replaced, boot);
+                self.remember_replaced(replaced, boot);
                 self.restart()
             }
             None => Heard::Counted,
         };
         self.quality.heartbeats += 1;
         self.learn(heard, at, heartbeat);
-        self.current = Some((boot, seq));
+        self.current = Some(Incarnation { boot, seq });
         self.begin_silence(at);
-        self.lived_on = Duration::ZERO;
-        self.silence = Duration::ZERO;
+        self.traffic_span = Duration::ZERO;
+        self.silence_max = Duration::ZERO;
         self.set_deadline(at);
-        self.quality.wait(self.deadline.since(self.now));
+        self.quality.record_wait(self.deadline.since(self.now));
         heard
+    }
+
+    /// An off-schedule heartbeat is no timing sample, so it counts as an application message does. It cannot start an incarnation.
+    fn hear_off_schedule(&mut self, now: Time, boot: BootId, seq: u64) -> Heard {
+        let Some(current) = self.current else { return Heard::Stale };
+        if current.boot != boot || compare_runs(seq, current.seq) != Ordering::Equal {
+            return Heard::Stale;
+        }
+        if seq <= current.seq {
+            return Heard::Repeated;
+        }
+        self.current = Some(Incarnation { boot, seq });
+        self.sign_of_life(now, Some(boot))
     }
 
     /// Records an application message: resets the timeout without adding a timing sample.
@@ -223,23 +242,23 @@ impl Monitor {
         self.sign_of_life_at(now, now, boot)
     }
 
-    /// The same of what arrived at a moment in the past: the silence starts again from there.
+    /// Like `sign_of_life`, for a message that arrived earlier. The next silence starts at `at`.
     pub(crate) fn sign_of_life_at(&mut self, now: Time, at: Time, boot: Option<BootId>) -> Heard {
         self.now = self.now.max(now);
-        let (Some((current, _)), Some(last)) = (self.current, self.last) else { return Heard::Stale };
-        if boot.is_some_and(|boot| boot != current) {
+        let (Some(current), Some(last)) = (self.current, self.last) else { return Heard::Stale };
+        if boot.is_some_and(|boot| boot != current.boot) {
             return Heard::Stale;
         }
         let at = at.min(self.now).max(last);
-        self.quality.lived(at.since(last), at.since(self.deadline));
+        self.quality.record_silence(at.since(last), at.since(self.deadline));
         let wait = self.wait();
         let silence = at.since(last);
-        self.lived_on += silence;
-        self.silence = self.silence.max(silence);
+        self.traffic_span += silence;
+        self.silence_max = self.silence_max.max(silence);
         self.begin_silence(at);
         self.deadline = at + wait;
         if boot.is_some() {
-            self.named_until = self.deadline;
+            self.incarnation_deadline = self.deadline;
         }
         Heard::Counted
     }
@@ -248,7 +267,7 @@ impl Monitor {
     /// for [`Aim::DetectWithin`](crate::Aim::DetectWithin). Negative infinity before the first heartbeat.
     pub fn suspicion(&self, now: Time) -> f64 {
         let now = now.max(self.now).as_nanos();
-        self.detector.suspicion(Time::from_nanos(now.saturating_sub(nanos(self.lived_on))))
+        self.detector.suspicion(Time::from_nanos(now.saturating_sub(nanos(self.traffic_span))))
     }
 
     /// The suspicion threshold. [`Config::margin_min`] and [`Config::detection_max`] can override the deadline that it
@@ -266,7 +285,7 @@ impl Monitor {
 
     /// The peer's current process incarnation, or `None` before its first heartbeat.
     pub fn boot(&self) -> Option<BootId> {
-        self.current.map(|(boot, _)| boot)
+        self.current.map(|current| current.boot)
     }
 
     /// Discounts a local pause of length `by` that ended at `now`.
@@ -284,12 +303,13 @@ impl Monitor {
         let wait = self.wait();
         self.last = self.last.map(|last| last + by);
         let due = self.deadline + by;
-        let anew = if due < self.now { Duration::ZERO } else { (self.now + wait).since(due) };
-        let lent = anew.min(wait.saturating_sub(self.lent));
-        self.lent += lent;
-        self.deadline = due + lent;
-        self.named_until += by + lent;
-        self.pass_over(by);
+        // A peer that was overdue before the pause gets no new wait.
+        let to_full_wait = if due < self.now { Duration::ZERO } else { (self.now + wait).since(due) };
+        let extension = to_full_wait.min(wait.saturating_sub(self.extension));
+        self.extension += extension;
+        self.deadline = due + extension;
+        self.incarnation_deadline += by + extension;
+        self.skip_in_detector(by);
     }
 
     /// The detection time and false positives observed so far.
@@ -298,29 +318,30 @@ impl Monitor {
     }
 
     /// Heartbeats since the peer was first heard, or last restarted.
-    pub(crate) const fn learned(&self) -> u64 {
-        self.learned
+    pub(crate) const fn samples(&self) -> u64 {
+        self.samples
     }
 
     /// Postpones suspicion once per silence, because heartbeats may be queued.
     pub(crate) fn defer(&mut self, until: Time) {
-        if !std::mem::replace(&mut self.is_deferred, true) {
-            self.lent += until.since(self.deadline);
+        if !self.is_deferred {
+            self.is_deferred = true;
+            self.extension += until.since(self.deadline);
             self.deadline = self.deadline.max(until);
         }
     }
 
     /// Moves an unnoticed deadline to `now`, so that it does not count as a false positive.
-    pub(crate) fn excuse(&mut self, now: Time) {
+    pub(crate) fn extend_deadline_to(&mut self, now: Time) {
         let by = now.since(self.deadline);
-        self.lent += by;
+        self.extension += by;
         self.deadline += by;
     }
 
     fn begin_silence(&mut self, at: Time) {
         self.last = Some(at);
         self.pauses = 0;
-        self.lent = Duration::ZERO;
+        self.extension = Duration::ZERO;
         self.is_deferred = false;
     }
 
@@ -328,42 +349,43 @@ impl Monitor {
     /// short wait from its schedule, which does not apply to messages.
     fn wait(&self) -> Duration {
         let Some(last) = self.last else { return self.config.first_wait };
-        let wait = self.deadline.since(last).saturating_sub(self.lent);
+        let wait = self.deadline.since(last).saturating_sub(self.extension);
         wait.max(self.quality.detection.unwrap_or_default()).min(self.config.wait_max())
     }
 
-    /// Shows the detector the heartbeat, and what came before it.
+    /// Feeds a heartbeat to the detector, after discounting the suppressed heartbeats before it.
     fn learn(&mut self, heard: Heard, at: Time, heartbeat: Heartbeat) {
-        // Numbers are missing, and other messages kept the peer alive meanwhile: the heartbeat that would have told that
-        // some were spared may be the one that was lost.
-        let lost_among_spared = !self.lived_on.is_zero()
-            && self.current.is_some_and(|(_, last)| heartbeat.seq.wrapping_sub(last) > 1);
-        let after_spared = heartbeat.place == Place::AfterSpared || lost_among_spared;
-        if let (true, Heard::Counted, Some(last)) = (after_spared, heard, self.last) {
-            self.learn_spared(at, at.since(last), heartbeat);
+        // Sequence numbers are missing while messages kept the peer alive. The heartbeat that announced the suppression may be lost.
+        let is_gap_covered_by_traffic = !self.traffic_span.is_zero()
+            && self.current.is_some_and(|current| heartbeat.seq.wrapping_sub(current.seq) > 1);
+        let follows_suppressed = heartbeat.place == Place::AfterSpared || is_gap_covered_by_traffic;
+        if follows_suppressed && heard == Heard::Counted {
+            if let Some(last) = self.last {
+                self.learn_suppressed(at, at.since(last), heartbeat);
+            }
         }
-        self.show(Beat::new(at, heartbeat.seq));
-        self.learned += 1;
+        self.feed_detector(Beat::new(at, heartbeat.seq));
+        self.samples += 1;
     }
 
     /// Skips the gap left by suppressed heartbeats. A long silence within it is still sampled, as if it came last.
-    fn learn_spared(&mut self, at: Time, since_life: Duration, heartbeat: Heartbeat) {
-        // What the detector last heard was a heartbeat, so that this is the whole time since.
-        let whole = since_life + self.lived_on;
-        let silence = self.silence.max(since_life);
-        if silence <= self.config.interval.mul_f64(SPARED_INTERVALS) {
-            self.pass_over(whole);
+    fn learn_suppressed(&mut self, at: Time, since_life: Duration, heartbeat: Heartbeat) {
+        // The gap as the detector sees it, from the last heartbeat.
+        let whole = since_life + self.traffic_span;
+        let silence = self.silence_max.max(since_life);
+        if silence <= self.config.interval.mul_f64(SAMPLED_SILENCE_INTERVALS) {
+            self.skip_in_detector(whole);
         } else if silence < whole {
-            self.pass_over(whole - silence);
+            self.skip_in_detector(whole - silence);
             let began = Time::from_nanos(at.as_nanos().saturating_sub(nanos(silence)));
-            // The numbers that were due in the silence are missing for it, and not because they were spared.
+            // The heartbeats that were due during that silence count as lost, not as suppressed.
             let missed = nanos(silence) / nanos(self.config.interval);
-            let last = self.current.map_or(0, |(_, last)| last);
-            self.show(Beat::new(began, heartbeat.seq.saturating_sub(missed).max(last)));
+            let last = self.current.map_or(0, |current| current.seq);
+            self.feed_detector(Beat::new(began, heartbeat.seq.saturating_sub(missed).max(last)));
         }
     }
 
-    fn pass_over(&mut self, time: Duration) {
+    fn skip_in_detector(&mut self, time: Duration) {
         self.detector.skip(time);
         #[cfg(feature = "trace")]
         if let Some(recorder) = &mut self.recorder {
@@ -371,7 +393,7 @@ impl Monitor {
         }
     }
 
-    fn show(&mut self, beat: Beat) {
+    fn feed_detector(&mut self, beat: Beat) {
         self.detector.heartbeat(beat);
         #[cfg(feature = "trace")]
         if let Some(recorder) = &mut self.recorder {
@@ -379,24 +401,30 @@ impl Monitor {
         }
     }
 
-    /// Whether the boot was replaced and has no claim to come back.
+    /// Whether a heartbeat is from a replaced incarnation that may not return.
+    ///
+    /// The replacement may itself have been a delayed heartbeat of an older process. So an incarnation returns if its heartbeat is
+    /// new and its successor has missed its deadline.
     fn is_stale(&self, boot: BootId, seq: u64) -> bool {
-        let is_heard = self.now < self.named_until;
-        let is_old = |last| runs(seq, last).then(seq.cmp(&last)) != Ordering::Greater;
-        self.retired.iter().flatten().any(|(retired, last)| *retired == boot && (is_heard || is_old(*last)))
+        let is_successor_alive = self.now < self.incarnation_deadline;
+        let is_old = |last| compare_runs(seq, last).then(seq.cmp(&last)) != Ordering::Greater;
+        self.replaced
+            .iter()
+            .flatten()
+            .any(|earlier| earlier.boot == boot && (is_successor_alive || is_old(earlier.seq)))
     }
 
-    /// Remembers the boot that is replaced, in the place of the one that replaces it if that was retired, and of the
-    /// oldest otherwise.
-    fn retire(&mut self, replaced: (BootId, u64), by: BootId) {
-        let place = self.retired.iter().position(|retired| retired.is_some_and(|(boot, _)| boot == by));
-        self.retired[..=place.unwrap_or(RETIRED_MAX - 1)].rotate_right(1);
-        self.retired[0] = Some(replaced);
+    /// Puts `replaced` first in the list. That drops the entry of `successor` if it has one, and the oldest entry otherwise.
+    fn remember_replaced(&mut self, replaced: Incarnation, successor: BootId) {
+        let dropped =
+            self.replaced.iter().position(|entry| entry.is_some_and(|entry| entry.boot == successor));
+        self.replaced[..=dropped.unwrap_or(REPLACED_MAX - 1)].rotate_right(1);
+        self.replaced[0] = Some(replaced);
     }
 
     fn restart(&mut self) -> Heard {
         (self.detector, self.level) = self.config.detector();
-        self.learned = 0;
+        self.samples = 0;
         #[cfg(feature = "trace")]
         if let Some(recorder) = &mut self.recorder {
             recorder.restart();
@@ -404,13 +432,13 @@ impl Monitor {
         Heard::Restarted
     }
 
-    /// After a heartbeat that counts from then. The longest wait counts from when it came.
+    /// Sets the deadline after a heartbeat that was scheduled for `from`. The longest wait counts from its actual arrival.
     fn set_deadline(&mut self, from: Time) {
         let longest = self.now + self.config.wait_max();
         let soonest = from + self.config.wait_min();
         let deadline = self.detector.deadline(self.level).unwrap_or(longest);
         self.deadline = deadline.max(soonest).min(longest);
-        self.named_until = self.deadline;
+        self.incarnation_deadline = self.deadline;
     }
 }
 
@@ -435,7 +463,7 @@ impl Monitor {
 }
 
 /// Compares the run parts of two sequence numbers with 16-bit serial number arithmetic.
-const fn runs(seq: u64, last: u64) -> Ordering {
+const fn compare_runs(seq: u64, last: u64) -> Ordering {
     match ((seq >> RUN_SHIFT) as u16).wrapping_sub((last >> RUN_SHIFT) as u16) as i16 {
         ..0 => Ordering::Less,
         0 => Ordering::Equal,
@@ -443,12 +471,12 @@ const fn runs(seq: u64, last: u64) -> Ordering {
     }
 }
 
-/// The run lies above this bit of a number.
+/// A sequence number has its run in the bits from this one up.
 pub(crate) const RUN_SHIFT: u32 = 48;
-const RETIRED_MAX: usize = 4;
-/// No heartbeat is sent earlier than this part of an interval.
-pub(crate) const EARLY_PARTS: u32 = 4;
+const REPLACED_MAX: usize = 4;
+/// A piggybacked heartbeat is early by at most the interval divided by this.
+pub(crate) const EARLY_DIVISOR: u32 = 4;
 /// During suppression, gaps above this many intervals are sampled. Shorter ones are normal.
-pub(crate) const SPARED_INTERVALS: f64 = 1.25;
+pub(crate) const SAMPLED_SILENCE_INTERVALS: f64 = 1.25;
 /// The number of local pauses discounted per silence. A process can stall again before it reads its inbox.
 const PAUSES_MAX: u32 = 3;

@@ -1,3 +1,5 @@
+//! Reports a transport's application traffic to the detector, so that it can replace heartbeats.
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::future::{Future, poll_fn};
@@ -70,9 +72,9 @@ impl Transport for Observed {
 
     async fn call(&self, to: NodeId, message: Message) -> Result<Bytes, CallError> {
         let began = self.shared.now();
-        let (answer, came) = self.dated(self.inner.call(to, message)).await;
+        let (answer, answered_at) = self.with_wake_time(self.inner.call(to, message)).await;
         if matches!(answer, Ok(_) | Err(CallError::Remote(_))) {
-            self.shared.received(to, None, came);
+            self.shared.received(to, None, answered_at);
             // A success proves that the request arrived after `began`. A rejected request may not have been counted.
             if answer.is_ok() {
                 self.shared.sent(to, began);
@@ -93,18 +95,18 @@ impl Transport for Observed {
 
 impl Observed {
     /// Returns the future's output and its wake-up time, which excludes the task's scheduling delay.
-    async fn dated<T>(&self, mut future: Pin<Box<dyn Future<Output = T> + Send + '_>>) -> (T, Time) {
-        let rung = Mutex::new((Waker::noop().clone(), None));
-        let bell = Arc::new(Bell { shared: self.shared.clone(), rung });
-        let waker = Waker::from(bell.clone());
+    async fn with_wake_time<T>(&self, mut future: Pin<Box<dyn Future<Output = T> + Send + '_>>) -> (T, Time) {
+        let state = Mutex::new(WakeState { task: Waker::noop().clone(), woken_at: None });
+        let timing = Arc::new(TimingWaker { shared: self.shared.clone(), state });
+        let waker = Waker::from(timing.clone());
         poll_fn(|context| {
-            let rung = {
-                let mut rung = bell.lock();
-                rung.0.clone_from(context.waker());
-                rung.1.take()
+            let woken_at = {
+                let mut state = timing.lock();
+                state.task.clone_from(context.waker());
+                state.woken_at.take()
             };
             let output = ready!(future.as_mut().poll(&mut Context::from_waker(&waker)));
-            Poll::Ready((output, rung.unwrap_or_else(|| self.shared.now())))
+            Poll::Ready((output, woken_at.unwrap_or_else(|| self.shared.now())))
         })
         .await
     }
@@ -151,18 +153,25 @@ impl Handler for ObservedHandler {
 }
 
 /// A waker that records when it was first woken.
-struct Bell {
+struct TimingWaker {
     shared: Arc<Shared>,
-    rung: Mutex<(Waker, Option<Time>)>,
+    state: Mutex<WakeState>,
 }
 
-impl Bell {
-    fn lock(&self) -> MutexGuard<'_, (Waker, Option<Time>)> {
-        self.rung.lock().unwrap_or_else(PoisonError::into_inner)
+struct WakeState {
+    /// The waker of the task that polls the future.
+    task: Waker,
+    /// The first wake-up since the last poll.
+    woken_at: Option<Time>,
+}
+
+impl TimingWaker {
+    fn lock(&self) -> MutexGuard<'_, WakeState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Wake for Bell {
+impl Wake for TimingWaker {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }
@@ -170,55 +179,55 @@ impl Wake for Bell {
     fn wake_by_ref(self: &Arc<Self>) {
         let now = self.shared.now();
         let waker = {
-            let mut rung = self.lock();
-            rung.1.get_or_insert(now);
-            rung.0.clone()
+            let mut state = self.lock();
+            state.woken_at.get_or_insert(now);
+            state.task.clone()
         };
         waker.wake();
     }
 }
 
 /// Limits watcher updates to one per peer, direction and time step.
-pub(crate) struct Gates {
+pub(crate) struct Throttles {
     /// Nanoseconds.
     step: u64,
-    peers: RwLock<BTreeMap<NodeId, Gate>>,
+    peers: RwLock<BTreeMap<NodeId, Throttle>>,
 }
 
-/// From when on the next message passes, in nanoseconds. Nothing else depends on them, so no order is asked for; two
-/// messages that pass at once do no harm.
+/// The earliest time at which the next message is reported, in nanoseconds. Relaxed ordering is enough: the times protect no other
+/// memory, and reporting two messages at once does no harm.
 #[derive(Default)]
-struct Gate {
-    heard: AtomicU64,
+struct Throttle {
+    received: AtomicU64,
     sent: AtomicU64,
 }
 
-impl Gates {
+impl Throttles {
     pub(crate) fn new(step: u64) -> Self {
         Self { step, peers: RwLock::default() }
     }
 
-    pub(crate) fn open(&self, node: NodeId) {
+    pub(crate) fn add(&self, node: NodeId) {
         self.peers.write().unwrap_or_else(PoisonError::into_inner).entry(node).or_default();
     }
 
-    pub(crate) fn close(&self, node: NodeId) {
+    pub(crate) fn remove(&self, node: NodeId) {
         self.peers.write().unwrap_or_else(PoisonError::into_inner).remove(&node);
     }
 
-    pub(crate) fn close_all(&self) {
+    pub(crate) fn clear(&self) {
         self.peers.write().unwrap_or_else(PoisonError::into_inner).clear();
     }
 
-    pub(crate) fn hear(&self, from: NodeId, now: Time) -> bool {
-        self.pass(from, now, |gate| &gate.heard)
+    pub(crate) fn admits_received(&self, from: NodeId, now: Time) -> bool {
+        self.admits(from, now, |throttle| &throttle.received)
     }
 
-    pub(crate) fn send(&self, to: NodeId, at: Time) -> bool {
-        self.pass(to, at, |gate| &gate.sent)
+    pub(crate) fn admits_sent(&self, to: NodeId, at: Time) -> bool {
+        self.admits(to, at, |throttle| &throttle.sent)
     }
 
-    fn pass(&self, node: NodeId, at: Time, which: impl Fn(&Gate) -> &AtomicU64) -> bool {
+    fn admits(&self, node: NodeId, at: Time, which: impl Fn(&Throttle) -> &AtomicU64) -> bool {
         let peers = self.peers.read().unwrap_or_else(PoisonError::into_inner);
         let Some(next) = peers.get(&node).map(which) else { return false };
         let passes = at.as_nanos() >= next.load(Ordering::Relaxed);

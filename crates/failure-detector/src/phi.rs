@@ -1,10 +1,12 @@
+//! The phi accrual algorithm, with the distributions and presets of Akka and Cassandra.
+
 use std::f64::consts::LN_10;
 use std::time::Duration;
 
 use quorate_core::Time;
 
 use crate::detector::{Beat, Detector, after, elapsed, nanos};
-use crate::intervals::{Burst, Intervals};
+use crate::intervals::{BurstFilter, Intervals};
 use crate::tail;
 
 /// The phi accrual failure detector (Hayashibara, Défago, Yared and Katayama, SRDS 2004).
@@ -32,15 +34,15 @@ use crate::tail;
 pub struct Phi {
     config: PhiConfig,
     intervals: Intervals,
-    burst: Burst,
+    burst: BurstFilter,
     last: Option<Time>,
     /// Real intervals so far, counted until the first estimate is dropped.
     seen: usize,
-    // What the tail is asked with, in nanoseconds: kept ready so that φ needs no root and no division.
+    // The distribution, in nanoseconds. It is cached, so that φ needs no square root and no division. `mean` includes `pause`.
     mean: f64,
     deviation: f64,
-    inverse: f64,
-    /// A level, and after how many deviations it is reached.
+    inverse_deviation: f64,
+    /// A threshold and its z-score.
     prepared: Option<(f64, f64)>,
     pause: f64,
     deviation_min: f64,
@@ -111,12 +113,12 @@ impl Phi {
         let first = nanos(config.first_interval).max(1) as f64;
         Self {
             intervals: Intervals::new(config.window),
-            burst: Burst::default(),
+            burst: BurstFilter::default(),
             last: None,
             seen: 0,
             mean: first,
             deviation: first / 4.0,
-            inverse: 4.0 / first,
+            inverse_deviation: 4.0 / first,
             pause: if config.model == Model::Exponential { 0.0 } else { nanos(config.pause) as f64 },
             deviation_min: nanos(config.deviation_min).max(1) as f64,
             gap_max: config.interval_max.map_or(u64::MAX, nanos),
@@ -145,17 +147,17 @@ impl Phi {
 
     fn phi_after(&self, silence: f64) -> f64 {
         match self.config.model {
-            Model::Normal => tail::phi((silence - self.mean) * self.inverse),
-            Model::Logistic => logistic_phi((silence - self.mean) * self.inverse),
+            Model::Normal => tail::phi((silence - self.mean) * self.inverse_deviation),
+            Model::Logistic => logistic_phi((silence - self.mean) * self.inverse_deviation),
             Model::Exponential => silence / self.mean / LN_10,
         }
     }
 
     #[inline]
     fn sample(&mut self, gap: u64) {
-        // Asked whether or not the gap is left out: the burst after it is to be left out as well.
-        let counts = self.burst.counts(gap, self.intervals.mean());
-        if !counts || gap > self.gap_max || self.gap_was_suspect(gap) {
+        // The filter must also see a gap that is excluded below, so that it excludes the burst that follows.
+        let is_admitted = self.burst.admits(gap, self.intervals.mean());
+        if !is_admitted || gap > self.gap_max || self.gap_was_suspect(gap) {
             return;
         }
         self.intervals.push(gap);
@@ -194,9 +196,10 @@ impl Phi {
         // Heartbeats that all came at one moment have a mean of zero, by which nothing can be divided.
         self.mean = self.intervals.mean().max(1.0) + self.pause;
         self.deviation = self.intervals.deviation().max(self.deviation_min);
-        self.inverse = 1.0 / self.deviation;
+        self.inverse_deviation = 1.0 / self.deviation;
     }
 
+    /// Fills the empty window with the initial estimate.
     fn seed(&mut self) {
         let first = nanos(self.config.first_interval).max(1);
         if self.config.model == Model::Exponential {
@@ -296,13 +299,13 @@ impl PhiConfig {
         let twice = interval.saturating_mul(2);
         if self.first_interval == akka.first_interval {
             self.first_interval = interval;
-        } else if (self.model, self.first_interval) == (cassandra.model, cassandra.first_interval) {
+        } else if self.model == cassandra.model && self.first_interval == cassandra.first_interval {
             self.first_interval = twice;
         }
-        if (self.model, self.interval_max) == (cassandra.model, cassandra.interval_max) {
+        if self.model == cassandra.model && self.interval_max == cassandra.interval_max {
             self.interval_max = self.interval_max.max(Some(twice));
         }
-        if (self.model, self.pause) == (akka.model, akka.pause) {
+        if self.model == akka.model && self.pause == akka.pause {
             self.pause = pause;
         }
         self
@@ -311,7 +314,7 @@ impl PhiConfig {
     /// Akka excludes the intervals that reach its threshold, whatever that is.
     pub(crate) fn with_threshold(mut self, threshold: f64) -> Self {
         let akka = Self::akka();
-        if (self.model, self.phi_max) == (akka.model, akka.phi_max) {
+        if self.model == akka.model && self.phi_max == akka.phi_max {
             self.phi_max = Some(threshold);
         }
         self
@@ -333,20 +336,21 @@ impl Default for PhiConfig {
     }
 }
 
-/// -log₁₀ of 1 / (1 + e^s), for the logistic's s: the logarithm of the sum, taken so that e^s may overflow.
+/// Computes -log₁₀(1 / (1 + e^s)) for the logistic's exponent s. For a large s, ln(1 + e^s) is s, which avoids an overflow.
 fn logistic_phi(deviate: f64) -> f64 {
     let s = logistic(deviate);
     let soft = if s > 40.0 { s } else { libm::log1p(libm::exp(s)) };
     soft.min(f64::MAX) / LN_10
 }
 
+/// The inverse of `logistic_phi`.
 fn logistic_deviate(phi: f64) -> f64 {
     if phi.is_nan() || phi <= 0.0 {
         return tail::deviate(0.0);
     }
     let tail = phi * LN_10;
     let s = if tail > 40.0 { tail } else { libm::log(libm::expm1(tail)) };
-    // A cubic without turning points: Newton from outside converges from there.
+    // The cubic is monotonic, so Newton's method converges. It starts from the root of the term that dominates.
     let mut deviate = if s.abs() < 8.0 { s / LOGISTIC } else { libm::cbrt(s / LOGISTIC_CUBIC) };
     for _ in 0..100 {
         let step = (logistic(deviate) - s) / (LOGISTIC + 3.0 * LOGISTIC_CUBIC * deviate * deviate);

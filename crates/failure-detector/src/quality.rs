@@ -1,3 +1,5 @@
+//! The observed detection time and false positives of one peer.
+
 use std::fmt;
 use std::time::Duration;
 
@@ -131,22 +133,22 @@ impl Quality {
         Estimate::Measured((1.0 - self.mistaken.as_secs_f64() / watched).max(0.0))
     }
 
-    /// Counts the time from one sign of life to the next, which came so long after its deadline.
-    pub(crate) fn lived(&mut self, silence: Duration, late: Duration) {
+    /// Records the time between two signs of life. The second came `late` after its deadline, which is a false positive unless it is zero.
+    pub(crate) fn record_silence(&mut self, silence: Duration, late: Duration) {
         self.watched = self.watched.saturating_add(silence);
         self.mistakes += u64::from(!late.is_zero());
         self.mistaken = self.mistaken.saturating_add(late);
     }
 
-    /// Takes in how long the next heartbeat is going to be waited for.
-    pub(crate) fn wait(&mut self, wait: Duration) {
+    /// Adds the wait for the next heartbeat to the mean detection time.
+    pub(crate) fn record_wait(&mut self, wait: Duration) {
         let gain = (1.0 / self.heartbeats.max(1) as f64).max(DETECTION_GAIN);
         let mean = self.detection.unwrap_or(wait).as_secs_f64();
         self.detection = Some(Duration::from_secs_f64(mean + gain * (wait.as_secs_f64() - mean)));
     }
 }
 
-/// Mistakes an hour.
+/// False positives per hour.
 pub(crate) fn rate(mistakes: u64, watched: Duration) -> Estimate<f64> {
     let hours = watched.as_secs_f64() / SECONDS_PER_HOUR;
     match mistakes {

@@ -1,3 +1,5 @@
+//! Estimates the next arrival of a peer that sends on a fixed schedule.
+
 use std::time::Duration;
 
 use quorate_core::Time;
@@ -7,8 +9,8 @@ use crate::detector::{Beat, nanos};
 /// When the next heartbeat is due, from the times of all those before it: Chen, Toueg and Aguilera, *On the Quality
 /// of Service of Failure Detectors*, IEEE Trans. Computers 51(5), 2002, section 6.2.
 ///
-/// The i-th heartbeat is sent at i times the interval by the sender's clock; its arrival less that is its
-/// offset. The average of the last offsets is where the schedule lies by the local clock.
+/// Heartbeat i is sent at i intervals on the sender's clock. Its offset is its arrival time minus that time. The mean of the last
+/// offsets places the sender's schedule on the local clock.
 #[derive(Clone, Debug)]
 pub(crate) struct Schedule {
     interval: u64,
@@ -16,7 +18,7 @@ pub(crate) struct Schedule {
     next: usize,
     len: usize,
     /// Offsets are kept relative to the first beat, so that they are small and their sum exact.
-    origin: Option<(Time, u64)>,
+    origin: Option<Beat>,
     sum: i128,
     last_seq: u64,
     /// The average offset in nanoseconds, kept ready.
@@ -30,10 +32,10 @@ impl Schedule {
         Self { interval, ring, next: 0, len: 0, origin: None, sum: 0, last_seq: 0, offset: 0.0 }
     }
 
-    /// Takes a beat into the average, and tells how late it was against the schedule so far, in nanoseconds.
+    /// Adds a heartbeat to the mean. Returns how late it was by the earlier estimate, in nanoseconds.
     pub(crate) fn push(&mut self, beat: Beat) -> f64 {
         let Some(due) = self.due(beat.seq) else {
-            self.origin = Some((beat.at, beat.seq));
+            self.origin = Some(beat);
             self.insert(0, beat.seq);
             return 0.0;
         };
@@ -44,7 +46,7 @@ impl Schedule {
     }
 
     /// Counts the beat's number, but not its time.
-    pub(crate) fn pass(&mut self, beat: Beat) {
+    pub(crate) fn skip_sample(&mut self, beat: Beat) {
         self.last_seq = beat.seq;
     }
 
@@ -62,12 +64,12 @@ impl Schedule {
     }
 
     fn sent(&self, seq: u64) -> f64 {
-        let first = self.origin.map_or(seq, |(_, first)| first);
+        let first = self.origin.map_or(seq, |origin| origin.seq);
         seq.wrapping_sub(first) as i64 as f64 * self.interval as f64
     }
 
     fn relative(&self, at: Time) -> f64 {
-        let origin = self.origin.map_or(at, |(origin, _)| origin);
+        let origin = self.origin.map_or(at, |origin| origin.at);
         at.as_nanos().wrapping_sub(origin.as_nanos()) as i64 as f64
     }
 

@@ -20,13 +20,13 @@ use std::sync::LazyLock;
 /// ```
 #[inline]
 pub fn phi(z: f64) -> f64 {
-    let place = (z - TABLE_MIN) * SEGMENTS_PER_UNIT;
-    if !(0.0..SEGMENTS as f64).contains(&place) {
-        return if place < 0.0 { trusting(z) } else { deep(z) };
+    let position = (z - TABLE_MIN) * SEGMENTS_PER_UNIT;
+    if !(0.0..SEGMENTS as f64).contains(&position) {
+        return if position < 0.0 { phi_below_table(z) } else { phi_above_table(z) };
     }
-    let segment = place as usize;
-    let t = 2.0 * (place - segment as f64) - 1.0;
-    // Estrin's order: the products don't wait for each other.
+    let segment = position as usize;
+    let t = 2.0 * (position - segment as f64) - 1.0;
+    // Estrin's scheme, in which the products do not depend on each other.
     let [c0, c1, c2, c3, c4, c5, c6, c7, c8, c9] = TABLE[segment];
     let t2 = t * t;
     let t4 = t * t * t * t;
@@ -85,10 +85,10 @@ pub(crate) fn exact(z: f64) -> f64 {
         return 0.0;
     }
     if z < TABLE_MIN {
-        return trusting(z);
+        return phi_below_table(z);
     }
     if z < 0.0 {
-        // Near the certain, the tail is so close to one that only the other side has digits.
+        // The upper tail is close to one, so computing it from the lower tail keeps more digits.
         return -libm::log1p(-0.5 * libm::erfc(-z * FRAC_1_SQRT_2)) / LN_10;
     }
     if z <= ASYMPTOTIC_MIN {
@@ -98,9 +98,9 @@ pub(crate) fn exact(z: f64) -> f64 {
     (z * z / 2.0 + libm::log(z * ROOT_TWO_PI / mills(z))) / LN_10
 }
 
-/// φ above 40, by three terms of the logarithm of Mills' ratio: within 1e-11. Not a number comes here too.
+/// φ for z above 40, within 1e-11, from three terms of the logarithm of Mills' ratio. It also handles NaN.
 #[inline(never)]
-fn deep(z: f64) -> f64 {
+fn phi_above_table(z: f64) -> f64 {
     if z.is_nan() {
         return 0.0;
     }
@@ -110,11 +110,12 @@ fn deep(z: f64) -> f64 {
     (z * z / 2.0 + libm::log(z * ROOT_TWO_PI) + correction) * LOG10_E
 }
 
-/// φ below -8, where most silences of a punctual peer lie: the lower tail is below the last digit of one there, so it
-/// is φ but for the base. Within 2e-9; zero from -37.5 down, where it is below the least normal float.
+/// φ for z below -8, within 2e-9. Most queries about a punctual peer are in this range.
+///
+/// The lower tail p is so small there that -ln(1 - p) equals p, so φ is p / ln 10. Below -37.5, p underflows and φ is zero.
 #[inline(never)]
-fn trusting(z: f64) -> f64 {
-    if z < TRUST_MAX {
+fn phi_below_table(z: f64) -> f64 {
+    if z < UNDERFLOW_Z {
         return 0.0;
     }
     let inverse = 1.0 / z;
@@ -123,11 +124,11 @@ fn trusting(z: f64) -> f64 {
     let x4 = x * x * x * x;
     let mills =
         (1.0 - x) + x2 * (3.0 - 15.0 * x) + x4 * ((105.0 - 945.0 * x) + x2 * (10_395.0 - 135_135.0 * x));
-    power(-0.5 * z * z) * mills * inverse * (-1.0 / (ROOT_TWO_PI * LN_10))
+    fast_exp(-0.5 * z * z) * mills * inverse * (-1.0 / (ROOT_TWO_PI * LN_10))
 }
 
 /// e to the power of `y`, for -708 to 0, within 1e-11: the series about the nearest multiple of ln 2.
-fn power(y: f64) -> f64 {
+fn fast_exp(y: f64) -> f64 {
     let twos = (y * LOG2_E - 0.5) as i64;
     let r = y - twos as f64 * LN_2;
     let r2 = r * r;
@@ -186,7 +187,7 @@ const ASYMPTOTIC_MIN: f64 = 12.0;
 const Z_MAX: f64 = 1e150;
 const ROOT_TWO_PI: f64 = 2.506_628_274_631_000_5;
 /// Below, the square's exponential is no normal float.
-const TRUST_MAX: f64 = -37.5;
+const UNDERFLOW_Z: f64 = -37.5;
 const DEVIATE_MIN: f64 = -37.5;
 const DEVIATE_MAX: f64 = 1e9;
 const NEWTON_MAX: usize = 60;

@@ -1,3 +1,5 @@
+//! Decides when application traffic may replace the heartbeats to one peer.
+
 use std::time::Duration;
 
 use quorate_core::Time;
@@ -11,79 +13,85 @@ use quorate_core::Time;
 /// - Two consecutive heartbeats in sixteen are always sent, so that the peer keeps sampling the network.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Traffic {
-    /// When a message of the peer's was last counted.
-    heard: Option<Time>,
-    /// The end of the suppression backoff, and the number of backoffs so far.
-    doubted: (Time, u32),
+    /// When a message from the peer last counted as a sign of life.
+    last_received: Option<Time>,
     /// When a message that the peer can count was last sent.
-    sent: Option<Time>,
-    /// Whether the peer counts ours, as it said last.
-    counted: bool,
-    /// What our last heartbeats said of that, and how many of them.
-    told: (bool, u32),
-    /// Whether the last heartbeat that was due was not sent.
-    spared: bool,
+    last_sent: Option<Time>,
+    /// Until this time, the peer is asked for all its heartbeats.
+    backoff_until: Time,
+    /// The number of backoffs so far, up to `DOUBLINGS_MAX`.
+    backoffs: u32,
+    /// Whether the peer's last heartbeat advertised that it counts this node's messages.
+    peer_counts: bool,
+    /// What this node's last heartbeat advertised, and how many heartbeats in a row have done so.
+    advertised: bool,
+    advertised_times: u32,
+    /// Whether the last heartbeat that was due was suppressed.
+    was_suppressed: bool,
 }
 
 impl Traffic {
-    /// A message of the peer's arrived.
-    pub(crate) fn hear(&mut self, now: Time) {
-        self.heard = Some(now);
+    pub(crate) fn record_received(&mut self, at: Time) {
+        self.last_received = Some(at);
+    }
+
+    /// Notes a message that the peer can count. It was sent at `at`, or a little later.
+    pub(crate) fn record_sent(&mut self, at: Time) {
+        self.last_sent = self.last_sent.max(Some(at));
     }
 
     /// Requests all heartbeats for a backoff period after a false positive.
-    pub(crate) fn doubt(&mut self, now: Time, interval: Duration) {
-        let times = self.doubted.1;
-        self.doubted = (now + interval * (DOUBT_INTERVALS << times), (times + 1).min(DOUBLINGS_MAX));
-    }
-
-    /// A message that the peer can count was sent at this moment, or a little after it.
-    pub(crate) fn send(&mut self, at: Time) {
-        self.sent = self.sent.max(Some(at));
+    pub(crate) fn back_off(&mut self, now: Time, interval: Duration) {
+        self.backoff_until = now + interval * (BACKOFF_INTERVALS << self.backoffs);
+        self.backoffs = (self.backoffs + 1).min(DOUBLINGS_MAX);
     }
 
     /// Resets the state after the peer restarted.
-    pub(crate) fn begin_anew(&mut self) {
-        *self = Self { spared: self.spared, ..Self::default() };
+    pub(crate) fn reset(&mut self) {
+        *self = Self { was_suppressed: self.was_suppressed, ..Self::default() };
     }
 
-    /// The peer said whether it counts our messages.
-    pub(crate) fn learn(&mut self, counted: bool) {
-        self.counted = counted;
+    pub(crate) fn set_peer_counts(&mut self, counts: bool) {
+        self.peer_counts = counts;
     }
 
     /// Whether the peer's messages are being counted.
     pub(crate) fn counts(&self, now: Time, interval: Duration) -> bool {
-        now >= self.doubted.0 && self.heard.is_some_and(|heard| now.since(heard) <= interval * 2)
+        now >= self.backoff_until && self.last_received.is_some_and(|at| now.since(at) <= interval * 2)
     }
 
-    /// Whether the heartbeat with this number, which is due and would tell this, can be spared.
-    pub(crate) fn spares(&self, seq: u64, counts: bool, now: Time, interval: Duration) -> bool {
-        let is_told = self.told.0 == counts && self.told.1 >= TOLD_MIN;
-        self.counted && is_told && seq % ROUND >= ROUND_SENT && self.is_fresh(now, interval)
+    /// Whether the heartbeat `seq`, which is due and would advertise `counts`, may be suppressed.
+    pub(crate) fn may_suppress(&self, seq: u64, counts: bool, now: Time, interval: Duration) -> bool {
+        let is_advertised = self.advertised == counts && self.advertised_times >= ADVERTISEMENTS_MIN;
+        let is_sample = seq % ROUND < SAMPLES_PER_ROUND;
+        self.peer_counts && is_advertised && !is_sample && self.is_fresh(now, interval)
     }
 
-    /// Whether the last message that went to the peer is recent enough that another quarter of an interval may pass.
+    /// Whether the last message to the peer is recent enough to wait another quarter of an interval.
     pub(crate) fn is_fresh(&self, now: Time, interval: Duration) -> bool {
-        self.sent.is_some_and(|sent| now.since(sent) <= interval * 5 / 8)
+        self.last_sent.is_some_and(|at| now.since(at) <= interval * 5 / 8)
     }
 
-    /// Notes that a heartbeat isn't sent.
-    pub(crate) fn spare(&mut self) {
-        self.spared = true;
+    pub(crate) fn record_suppressed(&mut self) {
+        self.was_suppressed = true;
     }
 
-    /// Notes that a heartbeat is sent that tells this. Whether the one before it was spared.
-    pub(crate) fn tell(&mut self, counts: bool) -> bool {
-        let same = if self.told.0 == counts { self.told.1 } else { 0 };
-        self.told = (counts, same.saturating_add(1));
-        std::mem::take(&mut self.spared)
+    /// Notes a sent heartbeat that advertises `counts`. Returns whether the heartbeat before it was suppressed.
+    pub(crate) fn record_heartbeat(&mut self, counts: bool) -> bool {
+        if self.advertised != counts {
+            self.advertised = counts;
+            self.advertised_times = 0;
+        }
+        self.advertised_times = self.advertised_times.saturating_add(1);
+        std::mem::take(&mut self.was_suppressed)
     }
 }
 
-/// So many heartbeats have to say the same before one is spared: as many may be lost.
-const TOLD_MIN: u32 = 4;
-const DOUBT_INTERVALS: u32 = 64;
+/// How many heartbeats must advertise the same before one is suppressed, because some may be lost.
+const ADVERTISEMENTS_MIN: u32 = 4;
+/// The length of the first backoff.
+const BACKOFF_INTERVALS: u32 = 64;
 const DOUBLINGS_MAX: u32 = 10;
+/// Of each `ROUND` heartbeats, the first `SAMPLES_PER_ROUND` are always sent.
 const ROUND: u64 = 16;
-const ROUND_SENT: u64 = 2;
+const SAMPLES_PER_ROUND: u64 = 2;

@@ -1,3 +1,5 @@
+//! The sans-IO detector for many peers. This file receives and judges; `send` schedules the heartbeats.
+
 mod send;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -50,22 +52,24 @@ pub struct Watcher {
     /// Whether the clock has gone back, and hasn't caught up with `now`.
     is_behind: bool,
     /// No peer is suspected before this time, because the local process just stalled.
-    unsure_until: Time,
-    places: BTreeMap<NodeId, u32>,
+    deferred_until: Time,
+    /// Each peer's index in `peers` and `timers`.
+    indices: BTreeMap<NodeId, u32>,
     peers: Vec<Option<Peer>>,
     /// Parallel to `peers`. Stored separately because each is read once per interval and a peer spans many cache lines.
     timers: Vec<Timer>,
+    /// The indices that forgotten peers have left.
     free: Vec<u32>,
-    stamps: u32,
+    last_generation: u32,
     wheel: Wheel,
-    /// Kept to be filled again.
+    /// A buffer for `check_deadlines`, kept for its allocation.
     due: Vec<Entry>,
     start: Time,
     next_send: Time,
-    /// Peers to whom the last heartbeat was spared, and when to see whether messages still go to them.
-    spared: Vec<u32>,
-    next_look: Time,
-    /// Which run of the watcher in this boot, in its place in the numbers.
+    /// The peers whose last heartbeat was suppressed. At `next_traffic_check`, messages must still be going to them.
+    suppressed: Vec<u32>,
+    next_traffic_check: Time,
+    /// The run number, shifted to its bits of a sequence number.
     run: u64,
     seq: u64,
     outputs: VecDeque<Output>,
@@ -76,16 +80,16 @@ struct Peer {
     node: NodeId,
     monitor: Monitor,
     status: Status,
-    /// The last number sent to it.
+    /// The sequence number of the last heartbeat that was sent to it or suppressed.
     sent: u64,
     traffic: Traffic,
 }
 
-/// When a peer is to be judged: the end of time if it is suspected, or not there.
+/// When a peer becomes overdue. The deadline is `Time::MAX` for a suspected peer and for a free index.
 #[derive(Clone, Copy, Debug)]
 struct Timer {
     deadline: Time,
-    /// The one wheel entry that counts, due no later: others are stale.
+    /// The peer's current wheel entry, which is due no later than `deadline`. Its other entries are stale.
     entry: Entry,
 }
 
@@ -101,18 +105,18 @@ impl Watcher {
             local,
             now,
             is_behind: false,
-            unsure_until: Time::ZERO,
-            places: BTreeMap::new(),
+            deferred_until: Time::ZERO,
+            indices: BTreeMap::new(),
             peers: Vec::new(),
             timers: Vec::new(),
             free: Vec::new(),
-            stamps: 0,
+            last_generation: 0,
             wheel: Wheel::new(now, config.interval / SLOTS_PER_INTERVAL),
             due: Vec::new(),
             start: now,
             next_send: now,
-            spared: Vec::new(),
-            next_look: Time::MAX,
+            suppressed: Vec::new(),
+            next_traffic_check: Time::MAX,
             run: 0,
             seq: 0,
             outputs: VecDeque::new(),
@@ -126,37 +130,37 @@ impl Watcher {
     ///
     /// [`Error::Oneself`] or [`Error::TooManyPeers`].
     pub fn watch(&mut self, now: Time, node: NodeId) -> Result<(), Error> {
-        self.pass_time(now);
+        self.advance_time(now);
         if node == self.local {
             return Err(Error::Oneself(node));
         }
-        if self.places.contains_key(&node) {
+        if self.indices.contains_key(&node) {
             return Ok(());
         }
-        if self.places.len() >= self.config.peers_max {
+        if self.indices.len() >= self.config.peers_max {
             return Err(Error::TooManyPeers { node, max: self.config.peers_max });
         }
         let monitor = Monitor::validated(&self.config, self.now);
-        let place = self.free.pop().unwrap_or(self.peers.len() as u32);
-        if place as usize == self.peers.len() {
+        let index = self.free.pop().unwrap_or(self.peers.len() as u32);
+        if index as usize == self.peers.len() {
             self.peers.push(None);
-            self.timers.push(Timer::none(place));
+            self.timers.push(Timer::none(index));
         }
-        self.set_timer(place, monitor.deadline());
+        self.set_timer(index, monitor.deadline());
         let status = Status::Awaited;
         let traffic = Traffic::default();
-        self.peers[place as usize] = Some(Peer { node, monitor, status, sent: 0, traffic });
-        self.places.insert(node, place);
+        self.peers[index as usize] = Some(Peer { node, monitor, status, sent: 0, traffic });
+        self.indices.insert(node, index);
         Ok(())
     }
 
     /// Stops watching `node`. Returns whether it was watched.
     pub fn forget(&mut self, node: NodeId) -> bool {
-        let Some(place) = self.places.remove(&node) else { return false };
-        self.peers[place as usize] = None;
+        let Some(index) = self.indices.remove(&node) else { return false };
+        self.peers[index as usize] = None;
         // The wheel entry stays for the next peer at this index.
-        self.timers[place as usize].deadline = Time::MAX;
-        self.free.push(place);
+        self.timers[index as usize].deadline = Time::MAX;
+        self.free.push(index);
         true
     }
 
@@ -167,7 +171,7 @@ impl Watcher {
 
     /// The watched peers and their statuses, in node ID order.
     pub fn peers(&self) -> impl Iterator<Item = (NodeId, Status)> + '_ {
-        self.places.keys().filter_map(|node| Some((*node, self.status(*node)?)))
+        self.indices.keys().filter_map(|node| Some((*node, self.status(*node)?)))
     }
 
     /// Sets the run number (default 0), which distinguishes successive watchers in one process incarnation.
@@ -184,12 +188,12 @@ impl Watcher {
     /// Stops watching all peers and frees their memory.
     #[cfg(feature = "tokio")]
     pub(crate) fn forget_all(&mut self) {
-        self.places.clear();
+        self.indices.clear();
         self.peers = Vec::new();
         self.timers = Vec::new();
         self.free = Vec::new();
         // Both hold indices into `peers`.
-        self.spared.clear();
+        self.suppressed.clear();
         self.wheel = Wheel::new(self.now, self.config.interval / SLOTS_PER_INTERVAL);
     }
 
@@ -205,35 +209,35 @@ impl Watcher {
 
     #[cfg(feature = "trace")]
     pub(crate) fn monitor_mut(&mut self, node: NodeId) -> Option<&mut Monitor> {
-        let place = *self.places.get(&node)?;
-        self.peers[place as usize].as_mut().map(|peer| &mut peer.monitor)
+        let index = *self.indices.get(&node)?;
+        self.peers[index as usize].as_mut().map(|peer| &mut peer.monitor)
     }
 
     fn peer(&self, node: NodeId) -> Option<&Peer> {
-        self.places.get(&node).and_then(|place| self.peers[*place as usize].as_ref())
+        self.indices.get(&node).and_then(|index| self.peers[*index as usize].as_ref())
     }
 
-    /// Notes until when a peer is waited for. The usual case, a deadline that moved on, leaves its wheel entry where it is.
-    fn set_timer(&mut self, place: u32, deadline: Time) {
-        let timer = &mut self.timers[place as usize];
+    /// Sets a peer's deadline. A later deadline, which is the usual case, leaves the wheel alone: the entry is set again when it fires.
+    fn set_timer(&mut self, index: u32, deadline: Time) {
+        let timer = &mut self.timers[index as usize];
         timer.deadline = deadline;
         if deadline < timer.entry.at {
-            self.stamps = self.stamps.wrapping_add(1);
-            timer.entry = Entry { at: deadline, place, stamp: self.stamps };
+            self.last_generation = self.last_generation.wrapping_add(1);
+            timer.entry = Entry { at: deadline, index, generation: self.last_generation };
             self.wheel.set(timer.entry);
         }
     }
 
     /// Advances time and compensates for local pauses.
-    fn pass_time(&mut self, now: Time) {
-        // Since the last call it was not paused, or that call has been counted.
+    fn advance_time(&mut self, now: Time) {
+        // The lateness counts from the last call at the earliest, so that no pause is counted twice.
         let due = Core::deadline(self).map_or(now, |due| due.max(self.now));
         let late = now.since(due);
         self.is_behind = now + LATENESS < self.now;
         self.now = self.now.max(now);
         let pause = self.config.local_pause_max();
         if late > LATENESS {
-            self.unsure_until = now + late.min(pause);
+            self.deferred_until = now + late.min(pause);
         }
         if late > pause {
             self.skip(late);
@@ -242,10 +246,18 @@ impl Watcher {
 
     /// Reports a pause of length `by` during which the caller's clock also stopped, such as a VM pause. It is
     /// discounted however short it was. Add `by` to all times passed afterwards.
-    pub fn stood_still(&mut self, now: Time, by: Duration) {
-        self.pass_time(now);
+    #[doc(alias("VM pause"))]
+    pub fn report_pause(&mut self, now: Time, by: Duration) {
+        self.advance_time(now);
         self.now += by;
         self.skip(by);
+    }
+
+    /// Reports a pause during which the caller's clock also stopped.
+    ///
+    /// Superseded by [`report_pause`](Self::report_pause), which does the same.
+    pub fn stood_still(&mut self, now: Time, by: Duration) {
+        self.report_pause(now, by);
     }
 
     /// Returns a heartbeat to attach to a message that you send to `to` immediately. It replaces the next scheduled
@@ -255,10 +267,10 @@ impl Watcher {
     /// interval and the maximum wait. [`Heartbeat::early`] keeps the peer's next deadline unaffected.
     pub fn piggyback(&mut self, now: Time, to: NodeId) -> Option<Heartbeat> {
         let due_in = self.next_send.since(now);
-        // One that is overdue, because the process was paused, has the number of its place in the schedule.
+        // After a local pause the heartbeat is overdue, and takes the sequence number of the current interval.
         let seq = self.intervals(self.next_send.max(now)) + 1;
-        let place = *self.places.get(&to)?;
-        let peer = self.peers[place as usize].as_mut()?;
+        let index = *self.indices.get(&to)?;
+        let peer = self.peers[index as usize].as_mut()?;
         if due_in > self.config.early_max() || peer.sent >= seq {
             return None;
         }
@@ -278,11 +290,11 @@ impl Watcher {
     }
 
     fn heartbeat(&mut self, from: NodeId, boot: BootId, heartbeat: Heartbeat) {
-        let Some(place) = self.places.get(&from).copied() else { return };
-        let Some(peer) = self.peers[place as usize].as_mut() else { return };
-        peer.excuse(self.now);
+        let Some(index) = self.indices.get(&from).copied() else { return };
+        let Some(peer) = self.peers[index as usize].as_mut() else { return };
+        peer.forgive_unreported_delay(self.now);
         let is_first = peer.monitor.boot().is_none();
-        let heartbeat = if self.is_behind { heartbeat.out_of_time() } else { heartbeat };
+        let heartbeat = if self.is_behind { heartbeat.unsampled() } else { heartbeat };
         let why = match peer.monitor.hear(self.now, boot, heartbeat) {
             Heard::Counted if is_first => Trust::First,
             Heard::Counted => Trust::Again,
@@ -290,60 +302,61 @@ impl Watcher {
             Heard::Repeated | Heard::Stale => return,
         };
         if why == Trust::Restarted {
-            peer.traffic.begin_anew();
+            peer.traffic.reset();
         }
-        peer.traffic.learn(heartbeat.counts);
-        self.trust(place, why);
+        peer.traffic.set_peer_counts(heartbeat.counts);
+        self.trust(index, why);
     }
 
     fn traffic(&mut self, from: NodeId, boot: Option<BootId>, at: Time) {
-        let Some(place) = self.places.get(&from).copied() else { return };
-        let Some(peer) = self.peers[place as usize].as_mut() else { return };
-        peer.excuse(self.now);
+        let Some(index) = self.indices.get(&from).copied() else { return };
+        let Some(peer) = self.peers[index as usize].as_mut() else { return };
+        peer.forgive_unreported_delay(self.now);
         if peer.monitor.sign_of_life_at(self.now, at, boot) == Heard::Counted {
-            peer.traffic.hear(at.min(self.now));
-            self.trust(place, Trust::Again);
+            peer.traffic.record_received(at.min(self.now));
+            self.trust(index, Trust::Again);
         }
     }
 
     fn sent(&mut self, to: NodeId, at: Time) {
         let at = at.min(self.now);
-        if let Some(peer) = self.places.get(&to).and_then(|place| self.peers[*place as usize].as_mut()) {
-            peer.traffic.send(at);
+        if let Some(peer) = self.indices.get(&to).and_then(|index| self.peers[*index as usize].as_mut()) {
+            peer.traffic.record_sent(at);
         }
     }
 
-    /// The peer has given a sign of life, for which it is trusted if it wasn't.
-    fn trust(&mut self, place: u32, why: Trust) {
-        let Some(peer) = self.peers[place as usize].as_mut() else { return };
+    /// Trusts a peer after a sign of life, and reports that if it is a change.
+    fn trust(&mut self, index: u32, why: Trust) {
+        let Some(peer) = self.peers[index as usize].as_mut() else { return };
         let node = peer.node;
         let deadline = peer.monitor.deadline();
         if peer.status == Status::Suspected && deadline <= self.now {
-            // It came long ago and was noticed only now.
+            // The sign of life was reported so late that its own deadline has passed.
             return;
         }
         if peer.status == Status::Suspected && why == Trust::Again {
-            peer.traffic.doubt(self.now, self.config.interval);
+            peer.traffic.back_off(self.now, self.config.interval);
         }
-        let is_told = peer.status == Status::Trusted && why != Trust::Restarted;
+        let is_unchanged = peer.status == Status::Trusted && why != Trust::Restarted;
         peer.status = Status::Trusted;
-        self.set_timer(place, deadline);
-        if !is_told {
+        self.set_timer(index, deadline);
+        if !is_unchanged {
             self.outputs.push_back(Output::Event(Event::Trusted { node, why }));
         }
     }
 
-    fn check(&mut self) {
+    fn check_deadlines(&mut self) {
         let mut due = std::mem::take(&mut self.due);
         self.wheel.advance(self.now, &mut due);
         for old in due.drain(..) {
-            let timer = self.timers[old.place as usize];
+            let timer = self.timers[old.index as usize];
             if timer.entry != old {
                 continue;
             }
-            let at = if timer.deadline > self.now { timer.deadline } else { self.judge(old.place) };
+            let at =
+                if timer.deadline > self.now { timer.deadline } else { self.suspect_if_overdue(old.index) };
             let entry = Entry { at, ..old };
-            self.timers[old.place as usize] = Timer { deadline: at, entry };
+            self.timers[old.index as usize] = Timer { deadline: at, entry };
             if at < Time::MAX {
                 self.wheel.set(entry);
             }
@@ -352,17 +365,17 @@ impl Watcher {
     }
 
     /// Suspects an overdue peer unless a local stall defers that. Returns its next deadline.
-    fn judge(&mut self, place: u32) -> Time {
-        let Some(peer) = self.peers[place as usize].as_mut() else { return Time::MAX };
-        if self.now < self.unsure_until {
-            peer.monitor.defer(self.unsure_until);
+    fn suspect_if_overdue(&mut self, index: u32) -> Time {
+        let Some(peer) = self.peers[index as usize].as_mut() else { return Time::MAX };
+        if self.now < self.deferred_until {
+            peer.monitor.defer(self.deferred_until);
         }
         if peer.monitor.deadline() > self.now {
             return peer.monitor.deadline();
         }
         peer.status = Status::Suspected;
-        // It may have forgotten us, or what it said of our messages may hold no more.
-        peer.traffic.learn(false);
+        // The peer's last advertisement may be out of date, so it gets all heartbeats again.
+        peer.traffic.set_peer_counts(false);
         let silence = peer.monitor.last_heard().map(|last| self.now.since(last));
         let suspicion = peer.monitor.suspicion(self.now);
         self.outputs.push_back(Output::Event(Event::Suspected { node: peer.node, silence, suspicion }));
@@ -372,17 +385,17 @@ impl Watcher {
 }
 
 impl Peer {
-    /// To be called before a sign of life is taken in: it proves a suspicion wrong only if there was one.
-    fn excuse(&mut self, now: Time) {
+    /// Call it before recording a sign of life. A missed deadline is a false positive only if the suspicion was reported.
+    fn forgive_unreported_delay(&mut self, now: Time) {
         if self.status != Status::Suspected {
-            self.monitor.excuse(now);
+            self.monitor.extend_deadline_to(now);
         }
     }
 }
 
 impl Timer {
-    const fn none(place: u32) -> Self {
-        Self { deadline: Time::MAX, entry: Entry { at: Time::MAX, place, stamp: 0 } }
+    const fn none(index: u32) -> Self {
+        Self { deadline: Time::MAX, entry: Entry { at: Time::MAX, index, generation: 0 } }
     }
 }
 
@@ -391,15 +404,15 @@ impl Core for Watcher {
     type Output = Output;
 
     fn handle(&mut self, now: Time, input: Input) {
-        self.pass_time(now);
+        self.advance_time(now);
         match input {
             Input::Heartbeat { from, boot, heartbeat } => self.heartbeat(from, boot, heartbeat),
             Input::Traffic { from, boot, at } => self.traffic(from, boot, at),
             Input::Sent { to, at } => self.sent(to, at),
             Input::Deadline => {
-                self.check();
+                self.check_deadlines();
                 self.send();
-                self.look();
+                self.check_traffic();
             }
         }
     }
@@ -409,7 +422,7 @@ impl Core for Watcher {
     }
 
     fn deadline(&self) -> Option<Time> {
-        Some(self.next_send.min(self.next_look).min(self.wheel.next()))
+        Some(self.next_send.min(self.next_traffic_check).min(self.wheel.next()))
     }
 
     fn fingerprint(&self) -> u64 {

@@ -1,3 +1,5 @@
+//! A timer wheel for the peers' deadlines.
+
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::time::Duration;
@@ -6,33 +8,31 @@ use quorate_core::Time;
 
 use crate::detector::nanos;
 
-/// A timer wheel: entries lie in slots by time, so that setting one is a push. Those of the present slot lie in a heap,
-/// so that each is found at its own moment without a look at the others.
+/// Entries are kept in slots by time, so setting one is a push. Those of the current slot are in a heap, so each fires at its exact time.
 ///
-/// The wheel never moves an entry by itself. When a slot's time comes, all that it holds is handed back, and the owner sets
-/// again what is to come later: a deadline that has moved on by then never sees the heap. What lies beyond the last slot waits in
-/// the last one.
+/// The wheel moves no entry itself. When a slot's time comes, the wheel returns all its entries, and the owner sets those again that are
+/// due later. A deadline that has moved by then never enters the heap. An entry beyond the last slot is parked in the last slot.
 #[derive(Clone, Debug)]
 pub(crate) struct Wheel {
     /// What is due in the present slot or before it.
     near: BinaryHeap<Reverse<Entry>>,
     slots: Vec<Vec<Entry>>,
-    /// Emptied slots, to be filled again while they are still near: of a thousand, a few are in use.
-    emptied: Vec<Vec<Entry>>,
+    /// The allocations of emptied slots. Only a few slots are in use at a time, so they share a few buffers.
+    spare_buffers: Vec<Vec<Entry>>,
     /// Nanoseconds of a slot.
     width: u64,
     /// The slot, counted from the start of time, that holds the present. Its entries are all in `near`.
     current: u64,
-    /// No entry of the slots is due before.
+    /// A lower bound on the times of the entries in `slots`.
     soonest: Time,
 }
 
-/// What is due, and when: a place in the owner's table, and a stamp by which it knows its own entry.
+/// A timer: its time, an index into the owner's table, and a generation by which the owner recognizes a stale entry.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Entry {
     pub(crate) at: Time,
-    pub(crate) place: u32,
-    pub(crate) stamp: u32,
+    pub(crate) index: u32,
+    pub(crate) generation: u32,
 }
 
 impl Wheel {
@@ -40,7 +40,7 @@ impl Wheel {
         let width = nanos(width).max(1);
         let current = now.as_nanos() / width;
         let slots = vec![Vec::new(); SLOTS];
-        Self { near: BinaryHeap::new(), slots, emptied: Vec::new(), width, current, soonest: Time::MAX }
+        Self { near: BinaryHeap::new(), slots, spare_buffers: Vec::new(), width, current, soonest: Time::MAX }
     }
 
     pub(crate) fn set(&mut self, entry: Entry) {
@@ -52,7 +52,7 @@ impl Wheel {
         let slot = slot.min(self.current + SLOTS as u64 - 1);
         let entries = &mut self.slots[slot as usize % SLOTS];
         if entries.capacity() == 0 {
-            *entries = self.emptied.pop().unwrap_or_default();
+            *entries = self.spare_buffers.pop().unwrap_or_default();
         }
         entries.push(entry);
         // An entry that is parked is put back when its slot ends.
@@ -65,7 +65,10 @@ impl Wheel {
         if target > self.current {
             self.turn(target, due);
         }
-        while let Some(entry) = self.near.peek().map(|entry| entry.0).filter(|entry| entry.at <= now) {
+        while let Some(&Reverse(entry)) = self.near.peek() {
+            if entry.at > now {
+                break;
+            }
             self.near.pop();
             due.push(entry);
         }
@@ -84,10 +87,10 @@ impl Wheel {
             let entries = &mut self.slots[slot as usize % SLOTS];
             if entries.capacity() > 0 {
                 due.append(entries);
-                self.emptied.push(std::mem::take(entries));
+                self.spare_buffers.push(std::mem::take(entries));
             }
         }
-        // Nothing leaves the slots but here, so an estimate that lies ahead still holds.
+        // Entries leave the slots only here, so a bound that is still in the future stays valid.
         if self.soonest < Time::MAX && self.soonest.as_nanos() / self.width <= target {
             self.soonest = self.first();
         }

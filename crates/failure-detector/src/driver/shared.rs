@@ -17,7 +17,7 @@ use super::host::SchedulerHost;
 use super::telemetry::Metrics;
 use crate::clock::Clock;
 use crate::detector::nanos;
-use crate::observed::Gates;
+use crate::observed::Throttles;
 use crate::{Error, Event, Heartbeat, Input, Output, Status, Watcher};
 
 pub(crate) struct Shared {
@@ -25,7 +25,7 @@ pub(crate) struct Shared {
     inbox: Inbox<SchedulerHost>,
     clock: Clock,
     /// Per-peer rate limits on traffic notifications.
-    gates: Gates,
+    throttles: Throttles,
     pub(super) metrics: Metrics,
 }
 
@@ -57,7 +57,7 @@ impl Shared {
             state: Mutex::new(State { watcher, subscribers, timer: Time::ZERO }),
             inbox,
             clock: Clock::start(),
-            gates: Gates::new(nanos(interval) / TRAFFIC_INPUTS_PER_INTERVAL),
+            throttles: Throttles::new(nanos(interval) / TRAFFIC_INPUTS_PER_INTERVAL),
             metrics: Metrics::new(local),
         };
         (Arc::new(shared), receiver)
@@ -81,46 +81,45 @@ impl Shared {
         let status = state.watcher.status(node);
         state.publish(node, status, &self.metrics);
         drop(state);
-        self.gates.open(node);
+        self.throttles.add(node);
         self.wake();
         Ok(())
     }
 
     pub(super) fn forget(&self, node: NodeId) -> bool {
-        self.gates.close(node);
+        self.throttles.remove(node);
         let mut state = self.lock();
         state.publish(node, None, &self.metrics);
         state.watcher.forget(node)
     }
 
-    pub(super) fn stood_still(&self, by: Duration) {
+    pub(super) fn report_pause(&self, by: Duration) {
         let mut state = self.lock();
-        state.watcher.stood_still(self.clock.now_awake(), by);
-        self.clock.miss(nanos(by));
+        state.watcher.report_pause(self.clock.now_with_suspend(), by);
+        self.clock.advance(nanos(by));
         drop(state);
         self.wake();
     }
 
     /// Drops all peers and closes subscriptions. An `Observed` can keep the remaining state alive indefinitely.
     pub(super) fn stop(&self) {
-        self.gates.close_all();
+        self.throttles.clear();
         let mut state = self.lock();
         state.watcher.forget_all();
         if let Some(subscribers) = state.subscribers.take() {
-            subscribers
-                .status
-                .borrow()
-                .peers
-                .values()
-                .for_each(|status| self.metrics.moved(Some(*status), None));
+            for status in subscribers.status.borrow().peers.values() {
+                self.metrics.moved(Some(*status), None);
+            }
         }
     }
 
     /// Checks the deadlines and passes on the heartbeats that are due. Returns the time until the next deadline.
     pub(super) fn on_timer(&self, send: impl FnMut(NodeId, Heartbeat)) -> Option<Duration> {
-        let now = self.clock.now_awake();
+        let now = self.clock.now_with_suspend();
         let mut state = self.lock();
-        state.subscribers.as_ref()?;
+        if !state.is_running() {
+            return None;
+        }
         state.watcher.handle(now, Input::Deadline);
         state.drain_outputs(&self.metrics, send);
         state.timer = state.watcher.deadline().unwrap_or(Time::MAX);
@@ -130,21 +129,24 @@ impl Shared {
 
     pub(super) fn hear(&self, from: NodeIdentity, heartbeat: &[u8]) -> Result<(), Error> {
         let heartbeat = Heartbeat::from_bytes(heartbeat).ok_or(Error::Malformed)?;
-        self.input(self.clock.now_awake(), Input::Heartbeat { from: from.node, boot: from.boot, heartbeat });
+        self.input(
+            self.clock.now_with_suspend(),
+            Input::Heartbeat { from: from.node, boot: from.boot, heartbeat },
+        );
         self.metrics.received();
         Ok(())
     }
 
     /// Reports that an application message arrived at `at`.
     pub(crate) fn received(&self, from: NodeId, boot: Option<BootId>, at: Time) {
-        if self.gates.hear(from, at) {
+        if self.throttles.admits_received(from, at) {
             self.input(self.now(), Input::Traffic { from, boot, at });
         }
     }
 
     /// Reports that an application message was sent at `at`.
     pub(crate) fn sent(&self, to: NodeId, at: Time) {
-        if self.gates.send(to, at) {
+        if self.throttles.admits_sent(to, at) {
             self.input(self.now(), Input::Sent { to, at });
         }
     }

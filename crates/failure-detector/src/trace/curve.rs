@@ -1,3 +1,5 @@
+//! Plots each detector's false positives against its detection time.
+
 use std::fmt::Write as _;
 use std::time::Duration;
 
@@ -43,8 +45,8 @@ impl Panel {
         Self { name: name.into(), interval: trace.interval(), curves: curves(trace, points) }
     }
 
-    /// How far across a detection time lies.
-    fn across(&self, ms: f64) -> f64 {
+    /// The distance of a detection time from the left edge of the plot.
+    fn x_of(&self, ms: f64) -> f64 {
         let interval = self.interval.as_secs_f64() * 1e3;
         PLOT * libm::log10(ms / (INTERVALS_MIN * interval)) / libm::log10(INTERVALS_MAX / INTERVALS_MIN)
     }
@@ -82,7 +84,7 @@ fn draw(svg: &mut Svg, left: f64, panel: &Panel) {
     );
     for power in 0..=RATE_DECADES {
         let rate = RATE_MIN * libm::pow(10.0, f64::from(power));
-        let y = down(rate);
+        let y = y_of(rate);
         svg.shape("path", format_args!(r##"d="M{left} {y:.1}H{right}" stroke="#ddd""##));
         svg.text(
             format_args!(r#"x="{}" y="{:.1}" text-anchor="end""#, left - 4.0, y + 4.0),
@@ -91,7 +93,7 @@ fn draw(svg: &mut Svg, left: f64, panel: &Panel) {
     }
     for intervals in [1.0, 3.0, 10.0, 30.0, 100.0] {
         let ms = intervals * panel.interval.as_secs_f64() * 1e3;
-        let x = left + panel.across(ms);
+        let x = left + panel.x_of(ms);
         let ms = if ms < 10.0 { format!("{ms:.2}") } else { format!("{ms:.0}") };
         svg.shape("path", format_args!(r##"d="M{x:.1} {TOP}V{bottom}" stroke="#ddd""##));
         svg.text(format_args!(r#"x="{x:.1}" y="{}" text-anchor="middle""#, bottom + 14.0), &ms);
@@ -105,13 +107,13 @@ fn draw(svg: &mut Svg, left: f64, panel: &Panel) {
         for score in &curve.scores {
             let ms = score.detection.as_secs_f64() * 1e3;
             let rate = score.mistakes_per_hour;
-            let x = panel.across(ms);
+            let x = panel.x_of(ms);
             if !(0.0..=PLOT).contains(&x) || rate > RATE_MIN * libm::pow(10.0, f64::from(RATE_DECADES)) {
                 continue;
             }
             let command = if path.is_empty() { 'M' } else { 'L' };
             // Writing to a string can't fail.
-            let _ = write!(path, "{command}{:.1} {:.1}", left + x, down(rate.max(RATE_MIN)));
+            let _ = write!(path, "{command}{:.1} {:.1}", left + x, y_of(rate.max(RATE_MIN)));
             if rate < RATE_MIN {
                 break;
             }
@@ -120,11 +122,11 @@ fn draw(svg: &mut Svg, left: f64, panel: &Panel) {
     }
 }
 
-fn down(rate: f64) -> f64 {
+fn y_of(rate: f64) -> f64 {
     TOP + PLOT * (1.0 - libm::log10(rate / RATE_MIN) / f64::from(RATE_DECADES))
 }
 
-/// Ours is thick; the rest are told apart by dashes as well as by colour.
+/// The default detector's line is thick. The others are told apart by dashes as well as by colour.
 fn stroke(method: Method) -> &'static str {
     match method {
         Method::Adaptive => "stroke=\"#000\" stroke-width=\"2.5\"",

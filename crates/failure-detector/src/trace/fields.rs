@@ -27,7 +27,10 @@ pub(super) fn fields(line: &str) -> Vec<&str> {
             Some(quoted) => quoted.split_once(QUOTES).unwrap_or((quoted, "")),
             None => rest.split_once(is_gap).unwrap_or((rest, "")),
         };
-        fields.extend(Some(field.trim()).filter(|field| !field.is_empty()));
+        let field = field.trim();
+        if !field.is_empty() {
+            fields.push(field);
+        }
         rest = after.trim_start_matches(is_gap);
     }
     match fields[..] {

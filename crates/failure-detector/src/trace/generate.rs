@@ -1,3 +1,5 @@
+//! Synthetic heartbeat traces.
+
 use std::f64::consts::PI;
 use std::fmt;
 use std::time::Duration;
@@ -32,14 +34,14 @@ impl Kind {
 
     /// Generates the arrivals of `count` sent heartbeats. A seed gives the same trace on any machine.
     pub fn generate(self, seed: u64, count: u64) -> Trace {
-        let mut draw = Draw(Rng::from_seed(seed ^ ((self as u64 + 1) << 56)));
+        let mut random = Sampler(Rng::from_seed(seed ^ ((self as u64 + 1) << 56)));
         let mut trace = Trace::new(INTERVAL);
         match self {
-            Self::Lan => lan(&mut draw, count, &mut trace),
-            Self::Wan => wan(&mut draw, count, &mut trace),
-            Self::Gc => gc(&mut draw, count, &mut trace),
-            Self::Shift => shift(&mut draw, count, &mut trace),
-            Self::Gossip => gossip(&mut draw, count, &mut trace),
+            Self::Lan => lan(&mut random, count, &mut trace),
+            Self::Wan => wan(&mut random, count, &mut trace),
+            Self::Gc => gc(&mut random, count, &mut trace),
+            Self::Shift => shift(&mut random, count, &mut trace),
+            Self::Gossip => gossip(&mut random, count, &mut trace),
         }
         trace
     }
@@ -57,29 +59,29 @@ impl fmt::Display for Kind {
     }
 }
 
-fn lan(draw: &mut Draw, count: u64, trace: &mut Trace) {
+fn lan(random: &mut Sampler, count: u64, trace: &mut Trace) {
     for seq in 1..=count {
-        let delay = draw.lan_delay();
-        if !draw.chance(1e-6) {
+        let delay = random.lan_delay();
+        if !random.chance(1e-6) {
             arrive(trace, seq, seq as f64 * MS_INTERVAL + delay);
         }
     }
 }
 
-fn wan(draw: &mut Draw, count: u64, trace: &mut Trace) {
+fn wan(random: &mut Sampler, count: u64, trace: &mut Trace) {
     let mut burst = 0u64;
     let mut last = 0.0f64;
     for seq in 1..=count {
-        let jitter = draw.log_normal(5.0, 0.9);
-        let spike = if draw.chance(4e-3) { draw.log_normal(120.0, 0.9).min(60_000.0) } else { 0.0 };
+        let jitter = random.log_normal(5.0, 0.9);
+        let spike = if random.chance(4e-3) { random.log_normal(120.0, 0.9).min(60_000.0) } else { 0.0 };
         // The path keeps the order, so that a spike holds up what comes after it.
         let at = (seq as f64 * MS_INTERVAL + 140.0 + jitter + spike).max(last);
         if burst > 0 {
             burst -= 1;
             continue;
         }
-        if draw.chance(2.5e-3) {
-            burst = (draw.pareto(1.0, 2.2).min(1_000.0) as u64).saturating_sub(1);
+        if random.chance(2.5e-3) {
+            burst = (random.pareto(1.0, 2.2).min(1_000.0) as u64).saturating_sub(1);
             continue;
         }
         last = at;
@@ -87,55 +89,55 @@ fn wan(draw: &mut Draw, count: u64, trace: &mut Trace) {
     }
 }
 
-fn gc(draw: &mut Draw, count: u64, trace: &mut Trace) {
-    let mut pause_at = draw.exponential(60_000.0);
+fn gc(random: &mut Sampler, count: u64, trace: &mut Trace) {
+    let mut pause_at = random.exponential(60_000.0);
     let mut pause_end = 0.0;
     for seq in 1..=count {
         let due = seq as f64 * MS_INTERVAL;
         while due > pause_at {
-            pause_end = pause_at + draw.log_normal(300.0, 1.05).min(60_000.0);
-            pause_at = pause_end + draw.exponential(60_000.0);
+            pause_end = pause_at + random.log_normal(300.0, 1.05).min(60_000.0);
+            pause_at = pause_end + random.exponential(60_000.0);
         }
-        let delay = draw.lan_delay();
+        let delay = random.lan_delay();
         arrive(trace, seq, due.max(pause_end) + delay);
     }
 }
 
-fn shift(draw: &mut Draw, count: u64, trace: &mut Trace) {
+fn shift(random: &mut Sampler, count: u64, trace: &mut Trace) {
     let mut latency = 60.0;
     let mut jitter = 8.0;
     let mut until = 0.0;
     for seq in 1..=count {
         let due = seq as f64 * MS_INTERVAL;
         if due > until {
-            latency = 20.0 + 130.0 * draw.uniform();
-            jitter = draw.log_normal(9.0, 0.7).min(30.0);
-            until = due + draw.exponential(600_000.0);
+            latency = 20.0 + 130.0 * random.uniform();
+            jitter = random.log_normal(9.0, 0.7).min(30.0);
+            until = due + random.exponential(600_000.0);
         }
-        let at = due + (latency + jitter * draw.normal()).max(1.0);
-        if !draw.chance(1e-6) {
+        let at = due + (latency + jitter * random.normal()).max(1.0);
+        if !random.chance(1e-6) {
             arrive(trace, seq, at);
         }
     }
 }
 
-fn gossip(draw: &mut Draw, count: u64, trace: &mut Trace) {
+fn gossip(random: &mut Sampler, count: u64, trace: &mut Trace) {
     let mut at = 0.0;
     for seq in 1..=count {
-        at += draw.exponential(MS_INTERVAL);
+        at += random.exponential(MS_INTERVAL);
         arrive(trace, seq, at);
     }
 }
 
-/// Arrivals that another has overtaken are those that a detector never sees.
+/// The trace drops an arrival that a later heartbeat has overtaken, as a monitor does.
 fn arrive(trace: &mut Trace, seq: u64, at_ms: f64) {
     trace.record(Beat::new(Time::from_nanos((at_ms * 1e6) as u64), seq));
 }
 
-/// The distributions, by pure-Rust logarithms, so that every machine draws the same.
-struct Draw(Rng);
+/// Samples the distributions with `libm`, so that a seed gives the same numbers on each platform.
+struct Sampler(Rng);
 
-impl Draw {
+impl Sampler {
     /// Above zero, at most one.
     fn uniform(&mut self) -> f64 {
         ((self.0.next_u64() >> 11) + 1) as f64 / (1u64 << 53) as f64

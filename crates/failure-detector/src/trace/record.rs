@@ -1,3 +1,5 @@
+//! Records a live peer's heartbeats as a trace.
+
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -15,33 +17,35 @@ use crate::{Beat, Error, Monitor, Watcher};
 #[derive(Clone, Debug)]
 pub(crate) struct Recorder {
     interval: Duration,
-    kept: VecDeque<Kept>,
-    kept_max: usize,
+    recorded: VecDeque<Recorded>,
+    beats_max: usize,
     /// Time since the last beat that doesn't count.
     skipped: Duration,
     /// Whether the peer has restarted since the last beat.
     restarted: bool,
-    /// What is taken off times and numbers, wrapping: it grows with each restart.
-    ahead: (u64, u64),
+    /// What is subtracted from each arrival time and sequence number, with wrapping. Each restart changes both.
+    nanos_offset: u64,
+    seq_offset: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Kept {
+struct Recorded {
     beat: Beat,
-    /// Before it.
+    /// The time before this heartbeat that does not count.
     skipped: Duration,
 }
 
 impl Recorder {
-    pub(crate) fn new(interval: Duration, kept_max: usize) -> Self {
-        let kept_max = kept_max.clamp(1, Trace::RECORDED_MAX);
+    pub(crate) fn new(interval: Duration, beats_max: usize) -> Self {
+        let beats_max = beats_max.clamp(1, Trace::RECORDED_MAX);
         Self {
             interval,
-            kept: VecDeque::new(),
-            kept_max,
+            recorded: VecDeque::new(),
+            beats_max,
             skipped: Duration::ZERO,
             restarted: false,
-            ahead: (0, 0),
+            nanos_offset: 0,
+            seq_offset: 0,
         }
     }
 
@@ -56,32 +60,31 @@ impl Recorder {
     pub(crate) fn hear(&mut self, beat: Beat) {
         let mut skipped = std::mem::take(&mut self.skipped);
         let restarted = std::mem::take(&mut self.restarted);
-        match self.kept.back().copied() {
-            None => self.ahead = (0, beat.seq >> RUN_SHIFT << RUN_SHIFT),
+        match self.recorded.back().copied() {
+            // A trace's sequence numbers have no run.
+            None => self.seq_offset = beat.seq >> RUN_SHIFT << RUN_SHIFT,
             Some(last) if restarted => {
                 let due = last.beat.at.as_nanos().wrapping_add(nanos(self.interval));
-                self.ahead = (
-                    beat.at.as_nanos().wrapping_sub(due),
-                    beat.seq.wrapping_sub(last.beat.seq.wrapping_add(1)),
-                );
+                self.nanos_offset = beat.at.as_nanos().wrapping_sub(due);
+                self.seq_offset = beat.seq.wrapping_sub(last.beat.seq.wrapping_add(1));
                 skipped = Duration::ZERO;
             }
             Some(_) => {}
         }
-        if self.kept.len() == self.kept_max {
-            self.kept.pop_front();
+        if self.recorded.len() == self.beats_max {
+            self.recorded.pop_front();
         }
-        let at = Time::from_nanos(beat.at.as_nanos().wrapping_sub(self.ahead.0));
-        let beat = Beat::new(at, beat.seq.wrapping_sub(self.ahead.1));
-        self.kept.push_back(Kept { beat, skipped });
+        let at = Time::from_nanos(beat.at.as_nanos().wrapping_sub(self.nanos_offset));
+        let beat = Beat::new(at, beat.seq.wrapping_sub(self.seq_offset));
+        self.recorded.push_back(Recorded { beat, skipped });
     }
 
     pub(crate) fn trace(&self) -> Trace {
         let mut trace = Trace::new(self.interval);
-        trace.beats.reserve_exact(self.kept.len());
-        for kept in &self.kept {
-            trace.skip(kept.skipped);
-            trace.record(kept.beat);
+        trace.beats.reserve_exact(self.recorded.len());
+        for recorded in &self.recorded {
+            trace.skip(recorded.skipped);
+            trace.record(recorded.beat);
         }
         trace
     }

@@ -1,3 +1,5 @@
+//! Scores a detector on a trace, and searches for the threshold that meets a false positive rate.
+
 use std::time::Duration;
 
 use super::Trace;
@@ -42,16 +44,19 @@ pub fn replay(trace: &Trace, detector: &mut (impl Detector + ?Sized), level: f64
     let beats = trace.beats();
     let mut skips = trace.skips.iter().peekable();
     let mut mistakes = 0u64;
-    let mut wrong = 0u64;
+    let mut suspected_nanos = 0u64;
     let mut detection = 0u128;
     let mut scored = 0u64;
     let mut skipped = 0u64;
     for (at, beat) in beats.iter().enumerate() {
         detector.heartbeat(*beat);
-        let deadline = detector.deadline(level).filter(|_| at >= trace.warm);
+        let deadline = detector.deadline(level);
         let skip = skips.next_if(|(before, _)| *before == at + 1).map(|(_, by)| *by);
         if let Some(by) = skip {
             detector.skip(by);
+        }
+        if at < trace.warm {
+            continue;
         }
         let (Some(deadline), Some(next)) = (deadline, beats.get(at + 1)) else { continue };
         scored += 1;
@@ -61,7 +66,7 @@ pub fn replay(trace: &Trace, detector: &mut (impl Detector + ?Sized), level: f64
         let deadline = deadline + by;
         if next.at > deadline {
             mistakes += 1;
-            wrong += next.at.as_nanos() - deadline.as_nanos();
+            suspected_nanos += next.at.as_nanos() - deadline.as_nanos();
         }
     }
     let from = beats.get(trace.warm).map_or(0, |beat| beat.at.as_nanos());
@@ -71,8 +76,8 @@ pub fn replay(trace: &Trace, detector: &mut (impl Detector + ?Sized), level: f64
         mistakes,
         mistakes_per_hour: mistakes as f64 / (time.max(1) as f64 / NANOS_PER_HOUR),
         watched: Duration::from_nanos(time),
-        mistake_duration: Duration::from_nanos(wrong.checked_div(mistakes).unwrap_or(0)),
-        accuracy: 1.0 - wrong as f64 / time.max(1) as f64,
+        mistake_duration: Duration::from_nanos(suspected_nanos.checked_div(mistakes).unwrap_or(0)),
+        accuracy: 1.0 - suspected_nanos as f64 / time.max(1) as f64,
     }
 }
 

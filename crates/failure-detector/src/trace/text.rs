@@ -1,3 +1,5 @@
+//! The text format of a trace.
+
 use std::fmt::Write as _;
 use std::time::Duration;
 
@@ -64,13 +66,20 @@ impl Trace {
         let is_data = |line: &[&str]| line.iter().take(2).all(|field| is_numeric(field));
         let header = lines.find(|(_, line)| has_keyword(line, "interval") || is_data(line));
         let (at, header) = header.ok_or_else(|| bad(first, TraceProblem::Interval))?;
-        let interval = second(&header).filter(|_| has_keyword(&header, "interval"));
-        let interval = interval.filter(|nanos| (INTERVAL_MIN..=INTERVAL_MAX).contains(nanos));
-        let interval = interval.ok_or_else(|| bad(at, TraceProblem::Interval))?;
+        let interval = match second_number(&header) {
+            Some(nanos)
+                if has_keyword(&header, "interval") && (INTERVAL_MIN..=INTERVAL_MAX).contains(&nanos) =>
+            {
+                nanos
+            }
+            _ => return Err(bad(at, TraceProblem::Interval)),
+        };
         let mut trace = Self::new(Duration::from_nanos(interval));
         for (at, line) in lines {
             if has_keyword(&line, "skip") {
-                trace.skip(Duration::from_nanos(second(&line).ok_or_else(|| bad(at, TraceProblem::Skip))?));
+                trace.skip(Duration::from_nanos(
+                    second_number(&line).ok_or_else(|| bad(at, TraceProblem::Skip))?,
+                ));
                 continue;
             }
             if is_prose(&line) {
@@ -80,7 +89,7 @@ impl Trace {
                 return Err(bad(at, TraceProblem::Words));
             }
             let time = whole_number(line[0]).ok_or_else(|| bad(at, TraceProblem::Time))?;
-            let seq = second(&line).ok_or_else(|| bad(at, TraceProblem::Number))?;
+            let seq = second_number(&line).ok_or_else(|| bad(at, TraceProblem::Number))?;
             trace.record(Beat::new(Time::from_nanos(time), seq));
         }
         Ok(trace)
@@ -94,8 +103,11 @@ fn has_keyword(line: &[&str], keyword: &str) -> bool {
 }
 
 /// The number in a line's second field. A remark may follow, but no number: that may be the rest of a split one.
-fn second(line: &[&str]) -> Option<u64> {
-    whole_number(line.get(1)?).filter(|_| !line.get(2).is_some_and(|field| is_numeric(field)))
+fn second_number(line: &[&str]) -> Option<u64> {
+    if line.get(2).is_some_and(|field| is_numeric(field)) {
+        return None;
+    }
+    whole_number(line.get(1)?)
 }
 
 /// Whether a line cannot be a damaged heartbeat: it has no number, or it is a sentence with one number inside.

@@ -14,7 +14,7 @@ impl Watcher {
         nanos(at.since(self.start)) / nanos(self.config.interval).max(1)
     }
 
-    /// Numbers keep to the schedule: one that was missed, because the process was paused, is missing.
+    /// Sends or suppresses the heartbeats that are due. Sequence numbers follow the schedule, so a local pause leaves a gap in them.
     pub(super) fn send(&mut self) {
         if self.now < self.next_send {
             return;
@@ -23,30 +23,34 @@ impl Watcher {
         let intervals = self.intervals(self.now);
         self.seq = self.seq.max(intervals + 1);
         self.next_send = self.start + Duration::from_nanos((intervals + 1).saturating_mul(interval));
-        self.spared.clear();
-        for (place, peer) in self.peers.iter_mut().enumerate() {
-            let Some(peer) = peer.as_mut().filter(|peer| peer.sent < self.seq) else { continue };
+        self.suppressed.clear();
+        for (index, peer) in self.peers.iter_mut().enumerate() {
+            let Some(peer) = peer else { continue };
+            // This heartbeat has already been piggybacked.
+            if peer.sent >= self.seq {
+                continue;
+            }
             peer.sent = self.seq;
             let counts = peer.counts(self.now, &self.config);
-            if peer.traffic.spares(self.seq, counts, self.now, self.config.interval) {
-                peer.traffic.spare();
-                self.spared.push(place as u32);
+            if peer.traffic.may_suppress(self.seq, counts, self.now, self.config.interval) {
+                peer.traffic.record_suppressed();
+                self.suppressed.push(index as u32);
                 continue;
             }
             let heartbeat = peer.heartbeat(self.run | self.seq, counts);
             self.outputs.push_back(Output::Send { to: peer.node, heartbeat });
         }
-        self.next_look = self.look_after(self.now);
+        self.next_traffic_check = self.traffic_check_after(self.now);
     }
 
     /// Sends an off-schedule heartbeat to peers whose traffic stopped after a suppressed one.
-    pub(super) fn look(&mut self) {
-        if self.now < self.next_look {
+    pub(super) fn check_traffic(&mut self) {
+        if self.now < self.next_traffic_check {
             return;
         }
-        let mut spared = std::mem::take(&mut self.spared);
-        spared.retain(|place| {
-            let Some(peer) = self.peers[*place as usize].as_mut() else { return false };
+        let mut suppressed = std::mem::take(&mut self.suppressed);
+        suppressed.retain(|index| {
+            let Some(peer) = self.peers[*index as usize].as_mut() else { return false };
             let is_fresh = peer.traffic.is_fresh(self.now, self.config.interval);
             if !is_fresh {
                 let counts = peer.counts(self.now, &self.config);
@@ -56,29 +60,28 @@ impl Watcher {
             }
             is_fresh
         });
-        self.spared = spared;
-        self.next_look = self.look_after(self.now);
+        self.suppressed = suppressed;
+        self.next_traffic_check = self.traffic_check_after(self.now);
     }
 
-    /// When to look again: each quarter of an interval, while there is anything to look at.
-    fn look_after(&self, now: Time) -> Time {
-        if self.spared.is_empty() { Time::MAX } else { now + self.config.interval / 4 }
+    /// The traffic is checked each quarter of an interval, while any heartbeat is suppressed.
+    fn traffic_check_after(&self, now: Time) -> Time {
+        if self.suppressed.is_empty() { Time::MAX } else { now + self.config.interval / 4 }
     }
 }
 
 impl Peer {
-    /// Whether the peer's messages count as signs of life, and reliably enough that it may spare its heartbeats: so that they
-    /// are known to arrive, and the detector knows the peer.
+    /// Whether to advertise that the peer may suppress its heartbeats: its messages arrive, and its detector has enough samples.
     pub(super) fn counts(&self, now: Time, config: &Config) -> bool {
-        let is_known = config.is_fixed() || self.monitor.learned() >= KNOWN_BEATS;
-        self.status == Status::Trusted && is_known && self.traffic.counts(now, config.interval)
+        let is_warmed_up = config.is_fixed() || self.monitor.samples() >= WARM_UP_BEATS;
+        self.status == Status::Trusted && is_warmed_up && self.traffic.counts(now, config.interval)
     }
 
     pub(super) fn heartbeat(&mut self, seq: u64, counts: bool) -> Heartbeat {
-        let place = if self.traffic.tell(counts) { Place::AfterSpared } else { Place::Due };
+        let place = if self.traffic.record_heartbeat(counts) { Place::AfterSpared } else { Place::Due };
         Heartbeat { counts, place, ..Heartbeat::new(seq) }
     }
 }
 
-/// From so many heartbeats on a peer may spare some; before that, each one teaches the detector.
-const KNOWN_BEATS: u64 = 300;
+/// How many samples a detector needs before its peer may suppress heartbeats.
+const WARM_UP_BEATS: u64 = 300;

@@ -1,35 +1,37 @@
-use quorate_core::Time;
+//! The statistics of a peer's arrivals, from which the predictors get their estimates.
 
 use crate::Beat;
 
 /// A peer's arrival statistics. Uses exponentially weighted averages instead of the papers' sliding windows.
 #[derive(Clone, Debug)]
-pub(crate) struct Rhythm {
+pub(crate) struct ArrivalStatistics {
     interval: f64,
-    slow: Weighted,
-    fast: Weighted,
-    /// Arrivals less their places in the sender's schedule.
-    offset: Weighted,
-    offset_fast: Weighted,
+    /// The intervals, with a long memory and with a short one.
+    slow: Ewma,
+    fast: Ewma,
+    /// Each arrival time minus its time in the sender's schedule.
+    offset: Ewma,
+    offset_fast: Ewma,
     /// Bertier's margin.
     delay: f64,
     variation: f64,
     last_offset: f64,
-    origin: Option<(Time, u64)>,
+    /// The first heartbeat, from which the schedule is counted.
+    origin: Option<Beat>,
     /// The longest interval of this block of beats, and of the one before.
     longest: [f64; 2],
     block: u32,
 }
 
-impl Rhythm {
+impl ArrivalStatistics {
     pub(crate) fn new(interval: f64) -> Self {
         let deviation = interval / 4.0;
         Self {
             interval,
-            slow: Weighted::new(SLOW, interval, deviation),
-            fast: Weighted::new(FAST, interval, deviation),
-            offset: Weighted::new(SLOW, 0.0, deviation),
-            offset_fast: Weighted::new(FAST, 0.0, deviation),
+            slow: Ewma::new(SLOW, interval, deviation),
+            fast: Ewma::new(FAST, interval, deviation),
+            offset: Ewma::new(SLOW, 0.0, deviation),
+            offset_fast: Ewma::new(FAST, 0.0, deviation),
             delay: 0.0,
             variation: deviation,
             last_offset: 0.0,
@@ -44,11 +46,11 @@ impl Rhythm {
         self.slow.mean
     }
 
-    /// Takes a beat in, with the interval that it ended.
+    /// Records a heartbeat, and the interval that it has ended.
     pub(crate) fn push(&mut self, beat: Beat, gap: Option<f64>) {
-        let (origin, first) = *self.origin.get_or_insert((beat.at, beat.seq));
-        let relative = beat.at.as_nanos().wrapping_sub(origin.as_nanos()) as i64 as f64;
-        let offset = relative - beat.seq.wrapping_sub(first) as i64 as f64 * self.interval;
+        let origin = *self.origin.get_or_insert(beat);
+        let relative = beat.at.as_nanos().wrapping_sub(origin.at.as_nanos()) as i64 as f64;
+        let offset = relative - beat.seq.wrapping_sub(origin.seq) as i64 as f64 * self.interval;
         if let Some(gap) = gap {
             self.slow.push(gap);
             self.fast.push(gap);
@@ -68,12 +70,12 @@ impl Rhythm {
     }
 
     /// Resumes the schedule without sampling this heartbeat.
-    pub(crate) fn pass(&mut self) {
+    pub(crate) fn skip_sample(&mut self) {
         self.last_offset = self.offset_fast.mean;
     }
 
-    /// Where each expert expects the next beat, in nanoseconds after the last, and its scale.
-    pub(crate) fn expectations(&self) -> [(f64, f64); EXPERTS] {
+    /// For each predictor, when it expects the next heartbeat, in nanoseconds after the last, and the scale of its error.
+    pub(crate) fn estimates(&self) -> [(f64, f64); PREDICTORS] {
         let interval = self.interval;
         let due = interval + self.offset.mean - self.last_offset;
         let due_fast = interval + self.offset_fast.mean - self.last_offset;
@@ -100,14 +102,14 @@ impl Rhythm {
 
 /// An exponentially weighted mean and variance, which weighs the first values evenly.
 #[derive(Clone, Copy, Debug)]
-struct Weighted {
+struct Ewma {
     gain: f64,
     count: f64,
     mean: f64,
     variance: f64,
 }
 
-impl Weighted {
+impl Ewma {
     fn new(gain: f64, mean: f64, deviation: f64) -> Self {
         Self { gain, count: 1.0, mean, variance: deviation * deviation }
     }
@@ -121,7 +123,7 @@ impl Weighted {
         };
         let difference = value - self.mean;
         self.mean += gain * difference;
-        // A mix of two numbers that are not negative.
+        // This form has no subtraction that could make the variance negative.
         self.variance = (1.0 - gain) * (self.variance + gain * difference * difference);
     }
 
@@ -130,8 +132,8 @@ impl Weighted {
     }
 }
 
-pub(crate) const EXPERTS: usize = 9;
-/// The place of the fixed timeout among them.
+pub(crate) const PREDICTORS: usize = 9;
+/// The index of the fixed timeout among the predictors.
 pub(crate) const FIXED: usize = 0;
 const SLOW: f64 = 1e-3;
 const FAST: f64 = 1.0 / 32.0;
