@@ -1,3 +1,5 @@
+//! The ID of one event.
+
 use core::fmt;
 use core::str::FromStr;
 

@@ -117,8 +117,8 @@ impl<T> DottedSet<T> {
         let dot = clock.increment(actor)?;
         self.clock = clock;
         self.values.retain(|(dot, _)| !context.contains(*dot));
-        let place = self.values.partition_point(|(other, _)| *other < dot);
-        self.values.insert(place, (dot, value));
+        let index = self.values.partition_point(|(other, _)| *other < dot);
+        self.values.insert(index, (dot, value));
         Ok(dot)
     }
 

@@ -1,3 +1,5 @@
+//! The error type of this crate and of `quorate-clocks`.
+
 use core::time::Duration;
 
 use quorate_core::{Outcome, StoreId, Time};

@@ -89,13 +89,26 @@ impl fmt::Display for Hex<'_> {
 }
 
 pub fn unhex(text: &str) -> Result<Vec<u8>, Error> {
-    let digit = |digit: &u8| (*digit as char).to_digit(16).filter(|_| !digit.is_ascii_uppercase());
-    let byte = |(place, pair): (usize, &[u8])| {
-        let byte = || Some((digit(pair.first()?)? << 4 | digit(pair.get(1)?)?) as u8);
-        let reason = "not in lower-case hexadecimal";
-        byte().ok_or(Error::Malformed { what: "a clock's text form", offset: 2 * place, reason })
+    let mut bytes = Vec::with_capacity(text.len() / 2);
+    for (index, pair) in text.as_bytes().chunks(2).enumerate() {
+        let Some(byte) = hex_byte(pair) else {
+            let reason = "not in lower-case hexadecimal";
+            return Err(Error::Malformed { what: "a clock's text form", offset: 2 * index, reason });
+        };
+        bytes.push(byte);
+    }
+    Ok(bytes)
+}
+
+/// Refuses upper-case digits, so that each value has one text form.
+fn hex_byte(pair: &[u8]) -> Option<u8> {
+    let digit = |letter: u8| match letter {
+        b'0'..=b'9' => Some(letter - b'0'),
+        b'a'..=b'f' => Some(letter - b'a' + 10),
+        _ => None,
     };
-    text.as_bytes().chunks(2).enumerate().map(byte).collect()
+    let &[high, low] = pair else { return None };
+    Some(digit(high)? << 4 | digit(low)?)
 }
 
 /// Accepts both bytes and text. serde buffers tagged, untagged and flattened types, and its buffer claims to be
@@ -120,7 +133,7 @@ impl<'de, T> Visitor<'de> for Form<T> {
         (self.text)(text).map_err(E::custom)
     }
 
-    // Formats without bytes of their own give them one by one.
+    // A format without a type for bytes gives them as a sequence.
     fn visit_seq<A: SeqAccess<'de>>(self, mut sequence: A) -> Result<T, A::Error> {
         let mut bytes = Vec::new();
         while let Some(byte) = sequence.next_element()? {

@@ -68,7 +68,7 @@ impl TimeSource for WallSource {
     #[inline]
     fn reading(&self) -> Time {
         let (seconds, nanos) = wall();
-        Time::from_nanos(seconds.saturating_mul(NANOS_A_SECOND).saturating_add(nanos))
+        Time::from_nanos(seconds.saturating_mul(NANOS_PER_SECOND).saturating_add(nanos))
     }
 }
 
@@ -112,4 +112,4 @@ forward!(&S, Box<S>);
 forward!(Arc<S>);
 
 #[cfg(feature = "std")]
-const NANOS_A_SECOND: u64 = 1_000_000_000;
+const NANOS_PER_SECOND: u64 = 1_000_000_000;

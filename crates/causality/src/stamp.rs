@@ -1,3 +1,5 @@
+//! The timestamp of a hybrid logical clock, with its binary and text forms.
+
 mod rfc3339;
 
 use core::fmt;
@@ -75,7 +77,7 @@ impl HybridStamp {
 
     /// The first timestamp in the millisecond of `time`, measured from the Unix epoch.
     pub const fn at(time: Time) -> Self {
-        Self((time.as_nanos() / NANOS_A_MILLI) << 16)
+        Self((time.as_nanos() / NANOS_PER_MILLI) << 16)
     }
 
     /// The physical part as time since the Unix epoch. Saturates at [`Time::MAX`] in the year 2554.
@@ -218,6 +220,6 @@ impl FromStr for HybridStamp {
     }
 }
 
-const NANOS_A_MILLI: u64 = 1_000_000;
+const NANOS_PER_MILLI: u64 = 1_000_000;
 const MILLIS_DIGITS: usize = 15;
 const TEXT_LENGTH: usize = MILLIS_DIGITS + 6;

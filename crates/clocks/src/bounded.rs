@@ -7,7 +7,7 @@ use core::time::Duration;
 use quorate_core::Time;
 
 use crate::config::{Invalid, rejected, require};
-use crate::sync::{Alone, AtomicU64, Ordering, fence};
+use crate::sync::{AtomicU64, Ordering, PaddedAtomic, fence};
 use crate::wire::Reader;
 use crate::{Error, TimeSource};
 
@@ -143,15 +143,22 @@ impl BoundedConfig {
 pub struct BoundedClock<S> {
     // The error grows linearly with the source's time. This is its value at time zero, in nanoseconds, as an `i64`. A
     // single number can be replaced atomically.
-    origin: Alone,
+    origin: PaddedAtomic,
     // The highest lower bound returned so far.
-    earliest: Alone,
+    earliest: PaddedAtomic,
     // Low bits: the last stated error in nanoseconds, which is the minimum error. High bits: a generation counter that
     // distinguishes equal errors.
     stated: AtomicU64,
     drift_ppm: u64,
     wait_max: Duration,
     source: S,
+}
+
+/// An interval, with the values that it was computed from. Its lower bound may come from an earlier sample.
+struct Sample {
+    interval: Interval,
+    reading: Time,
+    error_nanos: u64,
 }
 
 impl<S: TimeSource> BoundedClock<S> {
@@ -163,8 +170,8 @@ impl<S: TimeSource> BoundedClock<S> {
     pub fn new(source: S, config: BoundedConfig) -> Result<Self, Error> {
         config.validate().map_err(rejected)?;
         let clock = Self {
-            origin: Alone::new(0),
-            earliest: Alone::new(0),
+            origin: PaddedAtomic::new(0),
+            earliest: PaddedAtomic::new(0),
             stated: AtomicU64::new(0),
             drift_ppm: u64::from(config.drift_ppm),
             wait_max: config.wait_max,
@@ -188,7 +195,7 @@ impl<S: TimeSource> BoundedClock<S> {
     /// # Ok::<(), quorate_clocks::Error>(())
     /// ```
     pub fn now(&self) -> Interval {
-        self.tell().0
+        self.sample().interval
     }
 
     /// Waits until `time` has definitely passed (Spanner's commit wait).
@@ -237,26 +244,29 @@ impl<S: TimeSource> BoundedClock<S> {
     pub fn synchronized(&self, error: Duration) {
         let error = error.min(ERROR_MAX).as_nanos() as i64;
         // A thread that sees this store also sees the source's step. One that sees the new origin sees this store.
+        // Setting the error's bits and adding one clears them, and increments the generation.
         let next = |stated: u64| Some((stated | ERROR_BITS).wrapping_add(1) | error as u64);
         _ = self.stated.fetch_update(Ordering::Release, Ordering::Relaxed, next);
         let origin = error.saturating_sub_unsigned(self.drift_at(self.source.reading()));
-        self.origin.0.store(origin as u64, Ordering::Release);
+        self.origin.store(origin as u64, Ordering::Release);
     }
 
-    /// Returns the interval, the reading and the error in nanoseconds. The lower bound may come from an earlier call.
-    fn tell(&self) -> (Interval, Time, u64) {
+    fn sample(&self) -> Sample {
         // Load before reading the source, so that a valid lower bound cannot exceed the new upper bound.
-        let told = self.earliest.0.load(Ordering::Acquire);
+        let highest_start = self.earliest.load(Ordering::Acquire);
         let (time, error) = self.read();
         let start = time.as_nanos().saturating_sub(error);
         let latest = time + Duration::from_nanos(error);
-        if told > latest.as_nanos() {
+        let earliest = if highest_start > latest.as_nanos() {
             // The source exceeded its stated error. The first thread to notice discards the lower bound.
-            _ = self.earliest.0.compare_exchange(told, start, Ordering::AcqRel, Ordering::Relaxed);
-            return (Interval { earliest: Time::from_nanos(start), latest }, time, error);
-        }
-        self.earliest.0.fetch_max(start, Ordering::AcqRel);
-        (Interval { earliest: Time::from_nanos(start.max(told)), latest }, time, error)
+            _ = self.earliest.compare_exchange(highest_start, start, Ordering::AcqRel, Ordering::Relaxed);
+            start
+        } else {
+            self.earliest.fetch_max(start, Ordering::AcqRel);
+            start.max(highest_start)
+        };
+        let interval = Interval { earliest: Time::from_nanos(earliest), latest };
+        Sample { interval, reading: time, error_nanos: error }
     }
 
     /// Whether `time` has definitely passed. Once true, it stays true as long as the stated error holds.
@@ -272,16 +282,17 @@ impl<S: TimeSource> BoundedClock<S> {
     /// Returns how long until `time` has definitely passed, or `None` if it already has. Assumes that the source runs
     /// at the true rate and is not synchronised during the wait.
     pub fn until_after(&self, time: Time) -> Option<Duration> {
-        let (interval, reading, error) = self.tell();
+        let Sample { interval, reading, error_nanos } = self.sample();
+        if interval.earliest > time {
+            return None;
+        }
         // The reading must exceed `time` by more than the error, because a retained lower bound does not advance. The
         // error also grows during the wait, by `drift / (1 - drift)` per source second.
-        (interval.earliest <= time).then(|| {
-            let wait =
-                (time + Duration::from_nanos(error)).since(reading).saturating_add(Duration::from_nanos(1));
-            let drift = wait.as_nanos().saturating_mul(u128::from(self.drift_ppm))
-                / u128::from(MILLION - 2 * self.drift_ppm);
-            wait.saturating_add(Duration::from_nanos(u64::try_from(drift + 1).unwrap_or(u64::MAX)))
-        })
+        let target = time + Duration::from_nanos(error_nanos);
+        let wait = target.since(reading).saturating_add(Duration::from_nanos(1));
+        let drift = wait.as_nanos().saturating_mul(u128::from(self.drift_ppm))
+            / u128::from(MILLION - 2 * self.drift_ppm);
+        Some(wait.saturating_add(Duration::from_nanos(u64::try_from(drift + 1).unwrap_or(u64::MAX))))
     }
 
     /// Returns a consistent reading and error in nanoseconds. A reading from before a step, paired with the error from
@@ -289,7 +300,7 @@ impl<S: TimeSource> BoundedClock<S> {
     fn read(&self) -> (Time, u64) {
         let mut stated = self.stated.load(Ordering::Acquire);
         loop {
-            let origin = self.origin.0.load(Ordering::Acquire);
+            let origin = self.origin.load(Ordering::Acquire);
             let time = self.source.reading();
             // Order the reading before the second load of `stated`.
             fence(Ordering::Acquire);

@@ -6,7 +6,11 @@ use crate::Error;
 
 /// A field, its rejected value and the values that it allows.
 #[cfg_attr(not(feature = "std"), expect(dead_code, reason = "only `Checkable` reports the value"))]
-pub(crate) struct Invalid<'a>(&'static str, &'a dyn Debug, &'static str);
+pub(crate) struct Invalid<'a> {
+    field: &'static str,
+    value: &'a dyn Debug,
+    allowed: &'static str,
+}
 
 pub(crate) fn require<'a>(
     holds: bool,
@@ -14,12 +18,12 @@ pub(crate) fn require<'a>(
     value: &'a dyn Debug,
     allowed: &'static str,
 ) -> Result<(), Invalid<'a>> {
-    if holds { Ok(()) } else { Err(Invalid(field, value, allowed)) }
+    if holds { Ok(()) } else { Err(Invalid { field, value, allowed }) }
 }
 
 /// Converts a broken rule to the error of a constructor.
-pub(crate) fn rejected(Invalid(field, _, reason): Invalid<'_>) -> Error {
-    Error::Config { field, reason }
+pub(crate) fn rejected(invalid: Invalid<'_>) -> Error {
+    Error::Config { field: invalid.field, reason: invalid.allowed }
 }
 
 // `quorate-core/alloc` needs `Arc`, which some `no_std` targets lack.
@@ -29,7 +33,7 @@ macro_rules! check_config {
         impl quorate_core::Checkable for $config {
             fn check(&self) -> Result<(), quorate_core::InvalidConfig> {
                 self.validate()
-                    .map_err(|Invalid(field, value, allowed)| quorate_core::InvalidConfig::new(field, value, allowed))
+                    .map_err(|rule| quorate_core::InvalidConfig::new(rule.field, rule.value, rule.allowed))
             }
         }
     )+};

@@ -7,7 +7,7 @@ use quorate_core::NodeId;
 use quorate_core::text::pad;
 
 use crate::Error;
-use crate::sync::{Alone, Ordering};
+use crate::sync::{Ordering, PaddedAtomic};
 use crate::wire::{Reader, parse_pair};
 
 /// A Lamport timestamp: a logical time and a node ID, in 16 bytes.
@@ -195,7 +195,7 @@ impl LamportClock {
 /// ```
 #[derive(Debug)]
 pub struct SharedLamportClock {
-    time: Alone,
+    time: PaddedAtomic,
     node: NodeId,
     step_max: u64,
 }
@@ -226,7 +226,7 @@ impl SharedLamportClock {
 
     /// Creates a clock that continues after `time`.
     pub fn resume(node: NodeId, time: u64) -> Self {
-        Self { time: Alone::new(time), node, step_max: LamportClock::STEP_MAX }
+        Self { time: PaddedAtomic::new(time), node, step_max: LamportClock::STEP_MAX }
     }
 
     /// Sets how far ahead a received timestamp may be; see [`LamportClock::step_max`].
@@ -238,15 +238,15 @@ impl SharedLamportClock {
 
     /// The time of the latest event; zero before the first.
     pub fn time(&self) -> u64 {
-        self.time.0.load(Ordering::Relaxed)
+        self.time.load(Ordering::Relaxed)
     }
 
     // Relaxed is enough: all threads see one modification order of an atomic, and a stamp guards no other memory.
     fn advance(&self, next: impl Fn(u64) -> Result<u64, Error>) -> Result<LamportStamp, Error> {
-        let mut time = self.time.0.load(Ordering::Relaxed);
+        let mut time = self.time.load(Ordering::Relaxed);
         loop {
             let wanted = next(time)?;
-            match self.time.0.compare_exchange_weak(time, wanted, Ordering::Relaxed, Ordering::Relaxed) {
+            match self.time.compare_exchange_weak(time, wanted, Ordering::Relaxed, Ordering::Relaxed) {
                 Ok(_) => return Ok(LamportStamp { time: wanted, node: self.node }),
                 Err(current) => time = current,
             }

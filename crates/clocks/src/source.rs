@@ -10,7 +10,7 @@ pub use quorate_causality::TimeSource;
 pub use quorate_causality::WallSource;
 use quorate_core::Time;
 
-use crate::sync::{Alone, Ordering};
+use crate::sync::{Ordering, PaddedAtomic};
 
 /// The system's monotonic clock, in nanoseconds since this source was created.
 ///
@@ -57,22 +57,22 @@ impl TimeSource for MonotonicSource {
 #[doc(alias("coarse clock"))]
 #[derive(Debug)]
 pub struct CachedSource {
-    reading: Alone,
-    latest: Alone,
+    reading: PaddedAtomic,
+    latest: PaddedAtomic,
 }
 
 impl CachedSource {
     /// Caches the current reading of `source`.
     pub fn new(source: &impl TimeSource) -> Self {
         let reading = source.reading().as_nanos();
-        Self { reading: Alone::new(reading), latest: Alone::new(reading) }
+        Self { reading: PaddedAtomic::new(reading), latest: PaddedAtomic::new(reading) }
     }
 
     /// Caches a new reading of `source` and returns the new, monotonic value of [`TimeSource::now`].
     pub fn refresh(&self, source: &impl TimeSource) -> Time {
         let reading = source.reading();
-        self.reading.0.store(reading.as_nanos(), Ordering::Relaxed);
-        clamp(&self.latest, reading)
+        self.reading.store(reading.as_nanos(), Ordering::Relaxed);
+        raise_latest(&self.latest, reading)
     }
 
     /// Refreshes the cache after each `tick`. Spawn it on any runtime, with that runtime's timer.
@@ -107,12 +107,12 @@ impl CachedSource {
 impl TimeSource for CachedSource {
     #[inline]
     fn now(&self) -> Time {
-        Time::from_nanos(self.latest.0.load(Ordering::Relaxed))
+        Time::from_nanos(self.latest.load(Ordering::Relaxed))
     }
 
     #[inline]
     fn reading(&self) -> Time {
-        Time::from_nanos(self.reading.0.load(Ordering::Relaxed))
+        Time::from_nanos(self.reading.load(Ordering::Relaxed))
     }
 }
 
@@ -132,20 +132,20 @@ impl TimeSource for CachedSource {
 #[doc(alias("mock clock"))]
 #[derive(Debug)]
 pub struct ManualSource {
-    reading: Alone,
-    latest: Alone,
+    reading: PaddedAtomic,
+    latest: PaddedAtomic,
 }
 
 impl ManualSource {
     /// Creates a clock set to `start`.
     pub fn new(start: Time) -> Self {
-        Self { reading: Alone::new(start.as_nanos()), latest: Alone::new(start.as_nanos()) }
+        Self { reading: PaddedAtomic::new(start.as_nanos()), latest: PaddedAtomic::new(start.as_nanos()) }
     }
 
     /// Sets the reading. After a backward step, [`TimeSource::now`] holds its value until the reading catches up.
     pub fn set(&self, reading: Time) {
-        self.reading.0.store(reading.as_nanos(), Ordering::Relaxed);
-        clamp(&self.latest, reading);
+        self.reading.store(reading.as_nanos(), Ordering::Relaxed);
+        raise_latest(&self.latest, reading);
     }
 
     /// Moves the clock forwards, saturating. Concurrent calls accumulate.
@@ -153,23 +153,23 @@ impl ManualSource {
         let moved = |reading| Time::from_nanos(reading) + by;
         let update = |reading| Some(moved(reading).as_nanos());
         let (Ok(before) | Err(before)) =
-            self.reading.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, update);
-        clamp(&self.latest, moved(before));
+            self.reading.fetch_update(Ordering::Relaxed, Ordering::Relaxed, update);
+        raise_latest(&self.latest, moved(before));
     }
 }
 
 impl TimeSource for ManualSource {
     fn now(&self) -> Time {
-        Time::from_nanos(self.latest.0.load(Ordering::Relaxed))
+        Time::from_nanos(self.latest.load(Ordering::Relaxed))
     }
 
     fn reading(&self) -> Time {
-        Time::from_nanos(self.reading.0.load(Ordering::Relaxed))
+        Time::from_nanos(self.reading.load(Ordering::Relaxed))
     }
 }
 
 /// Stores and returns the later of the two. Relaxed is enough, because only this atomic must be monotonic.
-fn clamp(latest: &Alone, reading: Time) -> Time {
+fn raise_latest(latest: &PaddedAtomic, reading: Time) -> Time {
     let nanos = reading.as_nanos();
-    Time::from_nanos(latest.0.fetch_max(nanos, Ordering::Relaxed).max(nanos))
+    Time::from_nanos(latest.fetch_max(nanos, Ordering::Relaxed).max(nanos))
 }

@@ -13,10 +13,19 @@ pub(crate) use portable_atomic::AtomicU64;
 /// A cache-padded atomic, to avoid false sharing.
 #[derive(Debug)]
 #[repr(align(128))]
-pub(crate) struct Alone(pub(crate) AtomicU64);
+pub(crate) struct PaddedAtomic(AtomicU64);
 
-impl Alone {
+impl PaddedAtomic {
     pub(crate) fn new(value: u64) -> Self {
         Self(AtomicU64::new(value))
+    }
+}
+
+impl core::ops::Deref for PaddedAtomic {
+    type Target = AtomicU64;
+
+    #[inline]
+    fn deref(&self) -> &AtomicU64 {
+        &self.0
     }
 }

@@ -7,7 +7,7 @@ use core::ops::RangeInclusive;
 
 use quorate_core::text::pad;
 
-use super::{HybridStamp, NANOS_A_MILLI};
+use super::{HybridStamp, NANOS_PER_MILLI};
 use crate::Error;
 
 impl HybridStamp {
@@ -38,16 +38,19 @@ impl HybridStamp {
         input.expect(b"Tt ", "expected `T`")?;
         let minutes = input.hours_and_minutes()?;
         input.expect(b":", "expected `:`")?;
-        let second = input.number(2, 0..=60, "expected a second from 00 to 60")?;
-        let nanos = input.fraction()?;
-        let (second, nanos) = if second == 60 { (59, 999_999_999) } else { (second, nanos) };
+        let mut second = input.number(2, 0..=60, "expected a second from 00 to 60")?;
+        let mut nanos = input.fraction()?;
+        if second == 60 {
+            second = 59;
+            nanos = 999_999_999;
+        }
         let seconds = (days * 1_440 + minutes - input.utc_offset()?) * 60 + second;
         if input.offset < text.len() {
             return Err(input.malformed("trailing text"));
         }
-        let counter = ((nanos % NANOS_A_MILLI) << 16) / NANOS_A_MILLI;
+        let counter = ((nanos % NANOS_PER_MILLI) << 16) / NANOS_PER_MILLI;
         let seconds = u64::try_from(seconds).map_err(|_| input.malformed("a time before 1970"))?;
-        Self::new(seconds * 1_000 + nanos / NANOS_A_MILLI, counter as u16)
+        Self::new(seconds * 1_000 + nanos / NANOS_PER_MILLI, counter as u16)
             .ok_or(input.malformed("milliseconds above 48 bits"))
     }
 
@@ -58,8 +61,8 @@ impl HybridStamp {
         let minute = seconds / 60 % 60;
         let second = seconds % 60;
         // Rounded up, so that parsing, which rounds down, returns the same counter.
-        let counter = (u64::from(self.counter()) * NANOS_A_MILLI).div_ceil(1 << 16);
-        let nanos = self.millis() % 1_000 * NANOS_A_MILLI + counter;
+        let counter = (u64::from(self.counter()) * NANOS_PER_MILLI).div_ceil(1 << 16);
+        let nanos = self.millis() % 1_000 * NANOS_PER_MILLI + counter;
         let sign = if year > 9_999 { "+" } else { "" };
         pad(f, format_args!("{sign}{year}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{nanos:09}Z"))
     }
@@ -79,7 +82,7 @@ impl Input<'_> {
         let month = self.number(2, 1..=12, "expected a month from 01 to 12")?;
         self.expect(b"-", "expected `-`")?;
         let day = self.number(2, 1..=days_in(year, month), "expected a day of that month")?;
-        Ok(new_year(year) + (1..month).map(|month| days_in(year, month)).sum::<i64>() + day - 1)
+        Ok(days_before_year(year) + (1..month).map(|month| days_in(year, month)).sum::<i64>() + day - 1)
     }
 
     /// In minutes.
@@ -142,11 +145,11 @@ impl Input<'_> {
 /// The year, month and day that is `days` after 1 January 1970.
 fn date(days: i64) -> (i64, i64, i64) {
     let mut year = 1_970 + days / 366;
-    while new_year(year + 1) <= days {
+    while days_before_year(year + 1) <= days {
         year += 1;
     }
     let mut month = 1;
-    let mut day = days - new_year(year);
+    let mut day = days - days_before_year(year);
     while day >= days_in(year, month) {
         day -= days_in(year, month);
         month += 1;
@@ -155,14 +158,14 @@ fn date(days: i64) -> (i64, i64, i64) {
 }
 
 /// Days from 1 January 1970 to 1 January of `year`.
-fn new_year(year: i64) -> i64 {
+fn days_before_year(year: i64) -> i64 {
     let leap_years_through = |year: i64| year / 4 - year / 100 + year / 400;
     (year - 1_970) * 365 + leap_years_through(year - 1) - leap_years_through(1_969)
 }
 
 fn days_in(year: i64, month: i64) -> i64 {
     match month {
-        2 => new_year(year + 1) - new_year(year) - (365 - 28),
+        2 => days_before_year(year + 1) - days_before_year(year) - (365 - 28),
         4 | 6 | 9 | 11 => 30,
         _ => 31,
     }

@@ -1,3 +1,5 @@
+//! The vector clock of one process.
+
 use alloc::vec::Vec;
 
 use quorate_core::StoreId;
@@ -32,20 +34,20 @@ use crate::{Dot, Error};
 pub struct VectorClock {
     actor: StoreId,
     // The cached index of this actor's entry, so that a tick needs no search.
-    place: usize,
+    index: usize,
     vector: VersionVector,
 }
 
 impl VectorClock {
     /// Creates the clock of a new actor. The [`StoreId`] must not have been used before.
     pub const fn new(actor: StoreId) -> Self {
-        Self { actor, place: 0, vector: VersionVector::new() }
+        Self { actor, index: 0, vector: VersionVector::new() }
     }
 
     /// Restores a clock after a restart. `vector` must count all of this actor's events that a peer may have seen, so
     /// persist it before sending.
     pub const fn resume(actor: StoreId, vector: VersionVector) -> Self {
-        Self { actor, place: 0, vector }
+        Self { actor, index: 0, vector }
     }
 
     /// The actor that owns this clock.
@@ -65,8 +67,8 @@ impl VectorClock {
     /// [`Error::Retired`], [`Error::Exhausted`] or [`Error::TooManyActors`].
     #[inline]
     pub fn tick(&mut self) -> Result<Dot, Error> {
-        if self.vector.0.actors().get(self.place) == Some(&self.actor.get()) {
-            return self.vector.increment_at(self.place, self.actor);
+        if self.vector.0.actors().get(self.index) == Some(&self.actor.get()) {
+            return self.vector.increment_at(self.index, self.actor);
         }
         self.seek_and_tick()
     }
@@ -152,7 +154,7 @@ impl VectorClock {
     #[cold]
     fn seek_and_tick(&mut self) -> Result<Dot, Error> {
         let dot = self.vector.increment(self.actor)?;
-        self.place = self.vector.0.find(self.actor.get()).unwrap_or_default();
+        self.index = self.vector.0.find(self.actor.get()).unwrap_or_default();
         Ok(dot)
     }
 }

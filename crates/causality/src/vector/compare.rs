@@ -1,3 +1,7 @@
+//! Compares two vectors.
+//!
+//! `compare_entries` is the general algorithm. The rest are fast paths for vectors with the same actors, which is the usual case.
+
 use core::cmp::Ordering;
 
 use super::entries::{COUNT_MAX, Count, Entries, INLINE, Inline, RETIRED};
@@ -60,50 +64,52 @@ impl Causality {
     }
 }
 
-/// One pass over both.
+/// The causal order of `a` relative to `b`, in one pass over both.
 #[inline]
 pub(super) fn compare(a: &Entries, b: &Entries) -> Causality {
     match a.inline(b) {
-        Some([a_few, b_few]) if a_few.len <= FEW => {
-            compare_few::<FEW>(a_few, b_few).unwrap_or_else(|| walk(a, b, 0))
+        Some([a_inline, b_inline]) if a_inline.len <= LANES => {
+            compare_inline::<LANES>(a_inline, b_inline).unwrap_or_else(|| compare_entries(a, b, 0))
         }
-        Some([a_few, b_few]) => compare_few::<INLINE>(a_few, b_few).unwrap_or_else(|| walk(a, b, 0)),
+        Some([a_inline, b_inline]) => {
+            compare_inline::<INLINE>(a_inline, b_inline).unwrap_or_else(|| compare_entries(a, b, 0))
+        }
         None => compare_heap(a, b),
     }
 }
 
 #[inline]
-fn same_few<const N: usize>(a: Inline<'_>, b: Inline<'_>) -> bool {
-    (0..N).fold(0, |bits, place| bits | (a.actors[place] ^ b.actors[place])) == 0
+fn same_actors<const N: usize>(a: Inline<'_>, b: Inline<'_>) -> bool {
+    (0..N).fold(0, |bits, index| bits | (a.actors[index] ^ b.actors[index])) == 0
 }
 
-/// Four at a time, which is as much memory as is compared without a call.
+/// Compares four counts at a time. For a longer slice, the compiler would call `memcmp`.
 #[inline]
 fn same_counts<const N: usize>(a: Inline<'_>, b: Inline<'_>) -> bool {
-    (0..N).step_by(FEW).all(|start| a.counts[start..start + FEW] == b.counts[start..start + FEW])
+    (0..N).step_by(LANES).all(|start| a.counts[start..start + LANES] == b.counts[start..start + LANES])
 }
 
 /// Returns `None` if the actors differ. Has no per-entry branch, so the compiler vectorises it.
 #[inline]
-fn compare_few<const N: usize>(a: Inline<'_>, b: Inline<'_>) -> Option<Causality> {
-    if !same_few::<N>(a, b) {
+fn compare_inline<const N: usize>(a: Inline<'_>, b: Inline<'_>) -> Option<Causality> {
+    if !same_actors::<N>(a, b) {
         return None;
     }
     if same_counts::<N>(a, b) {
         return Some(Causality::Equal);
     }
-    Some(differ_few::<N>(a.counts, b.counts))
+    Some(compare_inline_counts::<N>(a.counts, b.counts))
 }
 
 /// Not inlined, so that the fast path for equal vectors saves no registers.
 #[inline(never)]
-fn differ_few<const N: usize>(a: &[Count; INLINE], b: &[Count; INLINE]) -> Causality {
+fn compare_inline_counts<const N: usize>(a: &[Count; INLINE], b: &[Count; INLINE]) -> Causality {
     let mut below = 0u64;
     let mut above = 0u64;
     let mut bits = 0u64;
-    for place in 0..N {
-        let a = a[place];
-        let b = b[place];
+    for index in 0..N {
+        let a = a[index];
+        let b = b[index];
         below |= a.wrapping_sub(b);
         above |= b.wrapping_sub(a);
         bits |= a | b;
@@ -115,24 +121,24 @@ fn differ_few<const N: usize>(a: &[Count; INLINE], b: &[Count; INLINE]) -> Causa
     Causality::of(below >> 63 == 1, above >> 63 == 1)
 }
 
-/// Vectors of one block have nothing to leave early, so the loop over blocks is spared.
+/// A vector of one block cannot gain from an early exit, so it skips the loop over blocks.
 #[inline(never)]
 fn compare_heap(a: &Entries, b: &Entries) -> Causality {
     if a.len() > BLOCK || a.actors() != b.actors() {
-        return compare_many(a, b);
+        return compare_blocks(a, b);
     }
     if a.counts() == b.counts() { Causality::Equal } else { compare_counts(a.counts(), b.counts()) }
 }
 
-/// Block by block, as long as the actors are the same: blocks that are equal cost two comparisons of memory, and
-/// two vectors that turn out to be concurrent are left early.
-fn compare_many(a: &Entries, b: &Entries) -> Causality {
+/// Compares block by block while the actors are the same. An equal block costs two memory comparisons, and the loop ends as soon as the
+/// vectors are known to be concurrent.
+fn compare_blocks(a: &Entries, b: &Entries) -> Causality {
     let a_actors = a.actors();
     let b_actors = b.actors();
     let a_counts = a.counts();
     let b_counts = b.counts();
     if a_actors.len() != b_actors.len() {
-        return walk(a, b, 0);
+        return compare_entries(a, b, 0);
     }
     let mut found = Causality::Equal;
     let mut start = 0;
@@ -140,7 +146,7 @@ fn compare_many(a: &Entries, b: &Entries) -> Causality {
     while start < a_actors.len() {
         let end = a_actors.len().min(start + block);
         if a_actors[start..end] != b_actors[start..end] {
-            return found.and(walk(a, b, start));
+            return found.and(compare_entries(a, b, start));
         }
         if a_counts[start..end] != b_counts[start..end] {
             found = found.and(compare_counts(&a_counts[start..end], &b_counts[start..end]));
@@ -186,9 +192,9 @@ fn compare_counts(a: &[Count], b: &[Count]) -> Causality {
     Causality::of(pairs().any(|(a, b)| exceeds(*b, *a)), pairs().any(|(a, b)| exceeds(*a, *b)))
 }
 
-/// Entry by entry from `start` on, before which the actors are the same and not looked at.
+/// Compares the entries from `start` on, as in a merge join. The actors before `start` must be the same in both.
 #[inline(never)]
-fn walk(a: &Entries, b: &Entries, start: usize) -> Causality {
+fn compare_entries(a: &Entries, b: &Entries, start: usize) -> Causality {
     let a_actors = a.actors();
     let b_actors = b.actors();
     let a_counts = a.counts();
@@ -211,14 +217,15 @@ fn walk(a: &Entries, b: &Entries, start: usize) -> Causality {
             Ordering::Equal => {
                 less |= exceeds(b_counts[j], a_counts[i]);
                 greater |= exceeds(a_counts[i], b_counts[j]);
-                (i, j) = (i + 1, j + 1);
+                i += 1;
+                j += 1;
             }
         }
     }
     Causality::of(less || j < b_actors.len(), greater || i < a_actors.len())
 }
 
-/// As many as fit into few vector registers.
-pub(super) const FEW: usize = 4;
-/// The first block; those behind it are four times as long.
+/// The length of the shortest fast path. This many entries fit in a few SIMD registers.
+pub(super) const LANES: usize = 4;
+/// The length of the first block. Later blocks are four times as long.
 const BLOCK: usize = 16;

@@ -68,7 +68,7 @@ impl Entries {
         }
     }
 
-    /// Both in full if they are inline and have as many actors.
+    /// The padded arrays of both, if both are inline and have the same length.
     #[inline]
     pub(crate) fn inline<'a>(&'a self, other: &'a Self) -> Option<[Inline<'a>; 2]> {
         match (&self.0, &other.0) {
@@ -83,7 +83,7 @@ impl Entries {
         }
     }
 
-    /// As [`inline`](Entries::inline), with this one's counts to be changed.
+    /// Like [`inline`](Entries::inline), with mutable access to the counts of `self`.
     #[inline]
     pub(crate) fn inline_mut<'a>(
         &'a mut self,
@@ -110,10 +110,10 @@ impl Entries {
         if actors.len() > INLINE {
             return actors.binary_search(&actor);
         }
-        // Few enough to look at one after the other.
-        for (place, other) in actors.iter().enumerate() {
+        // A linear search is faster for so few.
+        for (index, other) in actors.iter().enumerate() {
             if *other >= actor {
-                return if *other == actor { Ok(place) } else { Err(place) };
+                return if *other == actor { Ok(index) } else { Err(index) };
             }
         }
         Err(actors.len())
@@ -121,39 +121,42 @@ impl Entries {
 
     #[inline]
     pub(crate) fn count(&self, actor: u128) -> Count {
-        self.find(actor).map_or(0, |place| self.counts()[place])
+        self.find(actor).map_or(0, |index| self.counts()[index])
     }
 
     /// Adds an entry behind the last one.
     pub(crate) fn push(&mut self, actor: u128, count: Count) {
-        let place = self.len();
-        self.grow(place + 1);
+        let index = self.len();
+        self.grow(index + 1);
         let (actors, counts) = self.both_mut();
-        (actors[place], counts[place]) = (actor, count);
+        actors[index] = actor;
+        counts[index] = count;
     }
 
-    pub(crate) fn insert(&mut self, place: usize, actor: u128, count: Count) {
+    pub(crate) fn insert(&mut self, index: usize, actor: u128, count: Count) {
         let len = self.len();
         self.grow(len + 1);
         let (actors, counts) = self.both_mut();
-        actors.copy_within(place..len, place + 1);
-        counts.copy_within(place..len, place + 1);
-        (actors[place], counts[place]) = (actor, count);
+        actors.copy_within(index..len, index + 1);
+        counts.copy_within(index..len, index + 1);
+        actors[index] = actor;
+        counts[index] = count;
     }
 
-    /// Makes room up to `len` entries; what the new ones hold is for the caller to write.
+    /// Extends the length to `len`. The caller must write the new entries.
     pub(crate) fn grow(&mut self, len: usize) {
         match &mut self.0 {
             Repr::Inline { len: inline, .. } if len <= INLINE => *inline = len,
             Repr::Inline { len: inline, actors, counts } => {
                 // At least doubled, as a `Vec` would, so that adding actors one by one stays cheap.
-                let mut wide =
-                    (Vec::with_capacity(len.max(2 * INLINE)), Vec::with_capacity(len.max(2 * INLINE)));
-                wide.0.extend_from_slice(&actors[..*inline]);
-                wide.1.extend_from_slice(&counts[..*inline]);
-                wide.0.resize(len, 0);
-                wide.1.resize(len, 0);
-                self.0 = Repr::Heap { actors: wide.0, counts: wide.1 };
+                let capacity = len.max(2 * INLINE);
+                let mut heap_actors = Vec::with_capacity(capacity);
+                let mut heap_counts = Vec::with_capacity(capacity);
+                heap_actors.extend_from_slice(&actors[..*inline]);
+                heap_counts.extend_from_slice(&counts[..*inline]);
+                heap_actors.resize(len, 0);
+                heap_counts.resize(len, 0);
+                self.0 = Repr::Heap { actors: heap_actors, counts: heap_counts };
             }
             Repr::Heap { actors, counts } => {
                 actors.resize(len, 0);
@@ -165,11 +168,12 @@ impl Entries {
     pub(crate) fn retain(&mut self, mut keep: impl FnMut(u128, Count) -> bool) {
         let (actors, counts) = self.both_mut();
         let mut kept = 0;
-        for place in 0..actors.len() {
-            let actor = actors[place];
-            let count = counts[place];
+        for index in 0..actors.len() {
+            let actor = actors[index];
+            let count = counts[index];
             if keep(actor, count) {
-                (actors[kept], counts[kept]) = (actor, count);
+                actors[kept] = actor;
+                counts[kept] = count;
                 kept += 1;
             }
         }
@@ -183,16 +187,18 @@ impl Entries {
                 actors.truncate(kept);
                 counts.truncate(kept);
                 if kept <= INLINE {
-                    let mut few = Self::new();
-                    self.iter().for_each(|(actor, count)| few.push(actor, count));
-                    *self = few;
+                    let mut inline = Self::new();
+                    for (actor, count) in self.iter() {
+                        inline.push(actor, count);
+                    }
+                    *self = inline;
                 }
             }
         }
     }
 }
 
-/// Entries with the zeros behind them.
+/// Inline entries, including their zero padding.
 #[derive(Clone, Copy)]
 pub(crate) struct Inline<'a> {
     pub(crate) len: usize,

@@ -1,16 +1,16 @@
 //! The fast path for merging vectors that have the same actors.
 
-use super::compare::{FEW, join};
+use super::compare::{LANES, join};
 use super::entries::{Count, Entries, INLINE, Inline, RETIRED};
 
-/// Raises the counts of `mine` to those of `theirs`; false, and nothing done, if the actors differ.
+/// Raises the counts of `mine` to those of `theirs`. If the actors differ, it changes nothing and returns false.
 #[inline]
 pub(super) fn merge_same(mine: &mut Entries, theirs: &Entries) -> bool {
     if let Some((actors, counts, theirs)) = mine.inline_mut(theirs) {
-        return if theirs.len <= FEW {
-            merge_few::<FEW>(actors, counts, theirs)
+        return if theirs.len <= LANES {
+            merge_inline::<LANES>(actors, counts, theirs)
         } else {
-            merge_few::<INLINE>(actors, counts, theirs)
+            merge_inline::<INLINE>(actors, counts, theirs)
         };
     }
     let same = mine.actors() == theirs.actors();
@@ -21,14 +21,14 @@ pub(super) fn merge_same(mine: &mut Entries, theirs: &Entries) -> bool {
 }
 
 #[inline]
-fn merge_few<const N: usize>(
+fn merge_inline<const N: usize>(
     actors: &[u128; INLINE],
     counts: &mut [Count; INLINE],
     theirs: Inline<'_>,
 ) -> bool {
-    let same = (0..N).fold(0, |bits, place| bits | (actors[place] ^ theirs.actors[place])) == 0;
+    let same = (0..N).fold(0, |bits, index| bits | (actors[index] ^ theirs.actors[index])) == 0;
     if same {
-        // A slice of fixed length, so that the loops have no end to look for.
+        // Arrays of a fixed length let the compiler unroll the loops.
         let mut mine = [0; N];
         let mut others = [0; N];
         mine.copy_from_slice(&counts[..N]);

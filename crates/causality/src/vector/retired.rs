@@ -1,3 +1,5 @@
+//! Prunes the entries of actors that have left, without changing how any two versions compare.
+
 use core::fmt;
 
 use alloc::vec::Vec;
@@ -61,7 +63,10 @@ use crate::{DottedSet, Error};
 /// ```
 #[doc(alias("pruning", "garbage collection"))]
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
-pub struct Retired(VersionVector);
+pub struct Retired {
+    // Each entry has the retirement flag, and the final count or `ANY_COUNT`.
+    actors: VersionVector,
+}
 
 impl Retired {
     /// The maximum number of actors in the list.
@@ -69,29 +74,29 @@ impl Retired {
 
     /// Creates an empty list.
     pub const fn new() -> Self {
-        Self(VersionVector::new())
+        Self { actors: VersionVector::new() }
     }
 
     /// Whether `actor` is in the list.
     pub fn contains(&self, actor: StoreId) -> bool {
-        self.0.is_retired(actor)
+        self.actors.is_retired(actor)
     }
 
     /// The number of actors in the list.
     pub fn len(&self) -> usize {
-        self.0.len()
+        self.actors.len()
     }
 
     /// Whether the list is empty.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.actors.is_empty()
     }
 
     /// Iterates over the actors and their final counts, in actor order. Counts are `None` in a list built by
     /// [`settle_sets`](Self::settle_sets).
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (StoreId, Option<u64>)> + '_ {
-        let made = |count| (count != ANY).then_some(count & COUNT_MAX);
-        self.0.0.iter().map(move |(actor, count)| (StoreId::new(actor), made(count)))
+        let final_count = |count| (count != ANY_COUNT).then_some(count & COUNT_MAX);
+        self.actors.0.iter().map(move |(actor, count)| (StoreId::new(actor), final_count(count)))
     }
 
     /// Adds the actors that are safe to prune, and returns the number added.
@@ -125,8 +130,8 @@ impl Retired {
     ) -> Result<usize, Error> {
         let copies: Vec<_> = copies.into_iter().collect();
         let mut settled = Self::settled(copies.iter().map(|copy| copy.context()));
-        settled.0.0.retain(|actor, _| !copies.iter().any(|copy| copy.holds(StoreId::new(actor))));
-        settled.0.0.counts_mut().fill(ANY);
+        settled.actors.0.retain(|actor, _| !copies.iter().any(|copy| copy.holds(StoreId::new(actor))));
+        settled.actors.0.counts_mut().fill(ANY_COUNT);
         self.merge(&settled)
     }
 
@@ -139,12 +144,14 @@ impl Retired {
     /// - [`Error::TooManyActors`] if the result is too large.
     pub fn merge(&mut self, other: &Self) -> Result<usize, Error> {
         let mixed = !self.is_empty() && self.is_of_sets() != other.is_of_sets();
-        refuse(other.0.0.iter().find(|(actor, count)| {
-            let settled = self.0.0.count(*actor);
-            mixed || (settled != 0 && settled != *count)
-        }))?;
+        for (actor, count) in other.actors.0.iter() {
+            let settled = self.actors.0.count(actor);
+            if mixed || (settled != 0 && settled != count) {
+                return Err(Error::Retired { actor: StoreId::new(actor) });
+            }
+        }
         let before = self.len();
-        self.0.merge(&other.0)?;
+        self.actors.merge(&other.actors)?;
         Ok(self.len() - before)
     }
 
@@ -168,24 +175,32 @@ impl Retired {
     /// [`Error::Retired`] if the vector has a listed actor as active, or with a count other than its final one. The
     /// sender must fetch fresh state.
     pub fn admit(&self, vector: &VersionVector) -> Result<(), Error> {
-        refuse(vector.0.iter().find(|(actor, count)| match self.0.0.count(*actor) {
-            0 => false,
-            ANY => count & RETIRED == 0,
-            settled => settled != *count,
-        }))
+        for (actor, count) in vector.0.iter() {
+            let is_stale = match self.actors.0.count(actor) {
+                0 => false,
+                ANY_COUNT => count & RETIRED == 0,
+                settled => settled != count,
+            };
+            if is_stale {
+                return Err(Error::Retired { actor: StoreId::new(actor) });
+            }
+        }
+        Ok(())
     }
 
     /// Raises the existing entries of listed actors to their final counts.
     #[doc(hidden)]
     pub fn complete(&self, vector: &mut VersionVector) {
         let (actors, counts) = vector.0.both_mut();
-        actors.iter().zip(counts).for_each(|(actor, count)| *count = join(*count, self.0.0.count(*actor)));
+        for (actor, count) in actors.iter().zip(counts) {
+            *count = join(*count, self.actors.0.count(*actor));
+        }
     }
 
     /// Encodes the list as [`VersionVector::to_bytes`] does, with all actors retired. A list for sets stores the
     /// maximum count for each.
     pub fn to_bytes(&self) -> Vec<u8> {
-        self.0.to_bytes()
+        self.actors.to_bytes()
     }
 
     /// Decodes the output of [`to_bytes`](Self::to_bytes).
@@ -199,8 +214,8 @@ impl Retired {
         if actors.0.counts().iter().any(|count| count & RETIRED == 0) {
             return Err(reader.malformed("an actor that is not retired"));
         }
-        let list = Self(actors);
-        if list.0.0.counts().iter().any(|count| (*count == ANY) != list.is_of_sets()) {
+        let list = Self { actors };
+        if list.actors.0.counts().iter().any(|count| (*count == ANY_COUNT) != list.is_of_sets()) {
             return Err(reader.malformed("it mixes entries for sets and for vectors"));
         }
         reader.finish()?;
@@ -211,29 +226,25 @@ impl Retired {
     fn settled<'a>(copies: impl IntoIterator<Item = &'a VersionVector>) -> Self {
         let mut copies = copies.into_iter();
         let mut settled = copies.next().cloned().unwrap_or_default();
-        // A count equal to `ANY` is not settled: no node produces that many events.
-        settled.0.retain(|_, count| count & RETIRED != 0 && count != ANY);
+        // A count equal to `ANY_COUNT` is not settled: no node produces that many events.
+        settled.0.retain(|_, count| count & RETIRED != 0 && count != ANY_COUNT);
         for copy in copies {
             settled.0.retain(|actor, count| copy.0.count(actor) == count);
         }
-        Self(settled)
+        Self { actors: settled }
     }
 
-    /// Whether it is of sets; all entries are of one kind.
+    /// Whether `settle_sets` has built the list. All entries are of one kind, so the first one tells.
     fn is_of_sets(&self) -> bool {
-        self.0.0.counts().first() == Some(&ANY)
+        self.actors.0.counts().first() == Some(&ANY_COUNT)
     }
-}
-
-fn refuse(found: Option<(u128, Count)>) -> Result<(), Error> {
-    found.map_or(Ok(()), |(actor, _)| Err(Error::Retired { actor: StoreId::new(actor) }))
 }
 
 impl fmt::Debug for Retired {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Retired({})", self.0)
+        write!(f, "Retired({})", self.actors)
     }
 }
 
 /// Stands for every final count, in a list of sets.
-const ANY: Count = COUNT_MAX | RETIRED;
+const ANY_COUNT: Count = COUNT_MAX | RETIRED;

@@ -1,3 +1,5 @@
+//! The version vector and its operations. `entries` stores it, and `compare` and `merge` have its fast paths.
+
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 use core::fmt;
@@ -68,7 +70,7 @@ impl VersionVector {
             if count > COUNT_MAX {
                 return Err(Error::Exhausted);
             }
-            // The first few go straight in, without an allocation. Of many, each would move those behind it.
+            // The first few are inserted directly, which needs no allocation. Inserting many would take quadratic time.
             if vector.len() < INLINE {
                 vector.raise(actor, count)?;
             } else if count > 0 {
@@ -81,7 +83,9 @@ impl VersionVector {
         }
         sort(&mut rest)?;
         let mut others = Entries::with_capacity(rest.len());
-        rest.into_iter().for_each(|(actor, count)| others.push(actor, count));
+        for (actor, count) in rest {
+            others.push(actor, count);
+        }
         vector.merge(&Self(others))?;
         Ok(vector)
     }
@@ -136,8 +140,8 @@ impl VersionVector {
     #[inline]
     pub fn increment(&mut self, actor: StoreId) -> Result<Dot, Error> {
         match self.0.find(actor.get()) {
-            Ok(place) => self.increment_at(place, actor),
-            Err(place) => self.first(place, actor),
+            Ok(index) => self.increment_at(index, actor),
+            Err(index) => self.insert_first_event(index, actor),
         }
     }
 
@@ -172,21 +176,21 @@ impl VersionVector {
     /// [`Error::TooManyActors`] if the result would exceed [`ACTORS_MAX`](Self::ACTORS_MAX).
     #[inline]
     pub fn merge(&mut self, other: &Self) -> Result<(), Error> {
-        if merge_same(&mut self.0, &other.0) { Ok(()) } else { self.merge_walk(other) }
+        if merge_same(&mut self.0, &other.0) { Ok(()) } else { self.merge_entries(other) }
     }
 
     /// Returns the pointwise minimum (greatest lower bound) of both vectors.
     #[must_use]
     pub fn meet(&self, other: &Self) -> Self {
         let mut both = Entries::new();
-        let mut place = 0;
+        let mut index = 0;
         let theirs = other.0.actors();
         for (actor, count) in self.0.iter() {
-            while place < theirs.len() && theirs[place] < actor {
-                place += 1;
+            while index < theirs.len() && theirs[index] < actor {
+                index += 1;
             }
-            if place < theirs.len() && theirs[place] == actor {
-                let count = meet(count, other.0.counts()[place]);
+            if index < theirs.len() && theirs[index] == actor {
+                let count = meet(count, other.0.counts()[index]);
                 if count != 0 {
                     both.push(actor, count);
                 }
@@ -200,13 +204,13 @@ impl VersionVector {
     #[must_use]
     pub fn delta_since(&self, base: &Self) -> Self {
         let mut delta = Entries::new();
-        let mut place = 0;
+        let mut index = 0;
         let theirs = base.0.actors();
         for (actor, count) in self.0.iter() {
-            while place < theirs.len() && theirs[place] < actor {
-                place += 1;
+            while index < theirs.len() && theirs[index] < actor {
+                index += 1;
             }
-            let known = if theirs.get(place) == Some(&actor) { base.0.counts()[place] } else { 0 };
+            let known = if theirs.get(index) == Some(&actor) { base.0.counts()[index] } else { 0 };
             if exceeds(count, known) {
                 delta.push(actor, count);
             }
@@ -233,9 +237,9 @@ impl VersionVector {
     }
 
     #[inline]
-    pub(super) fn increment_at(&mut self, place: usize, actor: StoreId) -> Result<Dot, Error> {
-        let count = &mut self.0.counts_mut()[place];
-        // Both refusals in one comparison: a retired actor's count is above the largest.
+    pub(super) fn increment_at(&mut self, index: usize, actor: StoreId) -> Result<Dot, Error> {
+        let count = &mut self.0.counts_mut()[index];
+        // One comparison finds both errors, because the retirement flag is above the largest count.
         if *count >= COUNT_MAX {
             let retired = *count & RETIRED != 0;
             return Err(if retired { Error::Retired { actor } } else { Error::Exhausted });
@@ -244,21 +248,21 @@ impl VersionVector {
         Ok(Dot::of(actor, *count))
     }
 
-    fn first(&mut self, place: usize, actor: StoreId) -> Result<Dot, Error> {
+    fn insert_first_event(&mut self, index: usize, actor: StoreId) -> Result<Dot, Error> {
         self.room_for(1)?;
-        self.0.insert(place, actor.get(), 1);
+        self.0.insert(index, actor.get(), 1);
         Ok(Dot::of(actor, 1))
     }
 
     fn join_entry(&mut self, actor: StoreId, count: u64) -> Result<(), Error> {
         match self.0.find(actor.get()) {
-            Ok(place) => {
-                let mine = &mut self.0.counts_mut()[place];
+            Ok(index) => {
+                let mine = &mut self.0.counts_mut()[index];
                 *mine = join(*mine, count);
             }
-            Err(place) => {
+            Err(index) => {
                 self.room_for(1)?;
-                self.0.insert(place, actor.get(), count);
+                self.0.insert(index, actor.get(), count);
             }
         }
         Ok(())
@@ -270,33 +274,36 @@ impl VersionVector {
     }
 
     /// Merges vectors of different actors: counts the new ones, makes room once, and fills it from the back.
-    fn merge_walk(&mut self, other: &Self) -> Result<(), Error> {
+    fn merge_entries(&mut self, other: &Self) -> Result<(), Error> {
         let theirs = other.0.actors();
         let their_counts = other.0.counts();
-        let more = self.lacking(theirs);
+        let more = self.count_absent(theirs);
         self.room_for(more)?;
         let mut mine_left = self.len();
-        let mut place = mine_left + more;
-        self.0.grow(place);
+        let mut index = mine_left + more;
+        self.0.grow(index);
         let (actors, counts) = self.0.both_mut();
         let mut theirs_left = theirs.len();
         while theirs_left > 0 {
-            place -= 1;
+            index -= 1;
             let actor = theirs[theirs_left - 1];
             let order = if mine_left == 0 { Ordering::Less } else { actors[mine_left - 1].cmp(&actor) };
             match order {
                 Ordering::Greater => {
                     mine_left -= 1;
-                    (actors[place], counts[place]) = (actors[mine_left], counts[mine_left]);
+                    actors[index] = actors[mine_left];
+                    counts[index] = counts[mine_left];
                 }
                 Ordering::Less => {
                     theirs_left -= 1;
-                    (actors[place], counts[place]) = (actor, their_counts[theirs_left]);
+                    actors[index] = actor;
+                    counts[index] = their_counts[theirs_left];
                 }
                 Ordering::Equal => {
-                    (mine_left, theirs_left) = (mine_left - 1, theirs_left - 1);
-                    (actors[place], counts[place]) =
-                        (actor, join(counts[mine_left], their_counts[theirs_left]));
+                    mine_left -= 1;
+                    theirs_left -= 1;
+                    actors[index] = actor;
+                    counts[index] = join(counts[mine_left], their_counts[theirs_left]);
                 }
             }
         }
@@ -310,8 +317,8 @@ impl VersionVector {
         self.0.find(actor.get()).is_ok()
     }
 
-    /// The entries from `start` on that count more events than `known` does: where they are, the last event, and how many
-    /// are known. Once over both.
+    /// The entries from `start` on that count more events than `known` does, in one pass over both vectors. Each item has the entry's
+    /// index, its last event, and the count in `known`.
     #[inline]
     #[doc(hidden)]
     pub fn beyond<'a>(
@@ -325,26 +332,26 @@ impl VersionVector {
         let their_counts = known.0.counts();
         // The common case, which needs no search.
         let same = start == 0 && actors == theirs;
-        let mut near =
-            actors.get(start).map_or(0, |actor| known.0.find(*actor).unwrap_or_else(|place| place));
-        let mut known_at = move |place: usize| {
+        let mut cursor =
+            actors.get(start).map_or(0, |actor| known.0.find(*actor).unwrap_or_else(|index| index));
+        let mut known_at = move |index: usize| {
             if same {
-                return their_counts[place];
+                return their_counts[index];
             }
-            while near < theirs.len() && theirs[near] < actors[place] {
-                near += 1;
+            while cursor < theirs.len() && theirs[cursor] < actors[index] {
+                cursor += 1;
             }
-            if theirs.get(near) == Some(&actors[place]) { their_counts[near] } else { 0 }
+            if theirs.get(cursor) == Some(&actors[index]) { their_counts[cursor] } else { 0 }
         };
-        (start..actors.len()).filter_map(move |place| {
-            let count = counts[place] & COUNT_MAX;
-            let known = known_at(place) & COUNT_MAX;
-            (count > known).then(|| (place, Dot::of(StoreId::new(actors[place]), count), known))
+        (start..actors.len()).filter_map(move |index| {
+            let count = counts[index] & COUNT_MAX;
+            let known = known_at(index) & COUNT_MAX;
+            (count > known).then(|| (index, Dot::of(StoreId::new(actors[index]), count), known))
         })
     }
 
     /// The number of actors in `theirs` that are absent here.
-    pub(super) fn lacking(&self, theirs: &[u128]) -> usize {
+    pub(super) fn count_absent(&self, theirs: &[u128]) -> usize {
         let mine = self.0.actors();
         let mut i = 0;
         let mut shared = 0;
@@ -401,8 +408,8 @@ impl PartialOrd for VersionVector {
 impl fmt::Display for VersionVector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("{")?;
-        for (place, (actor, count)) in self.0.iter().enumerate() {
-            let comma = if place == 0 { "" } else { ", " };
+        for (index, (actor, count)) in self.0.iter().enumerate() {
+            let comma = if index == 0 { "" } else { ", " };
             let dagger = if count & RETIRED == 0 { "" } else { "†" };
             write!(f, "{comma}{}:{}{dagger}", StoreId::new(actor), count & COUNT_MAX)?;
         }

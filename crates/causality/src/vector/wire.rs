@@ -58,6 +58,6 @@ impl VersionVector {
 
     /// How many actors the two have together.
     pub(super) fn union_len(&self, other: &Self) -> usize {
-        self.len() + self.lacking(other.0.actors())
+        self.len() + self.count_absent(other.0.actors())
     }
 }

@@ -31,10 +31,13 @@ impl<T> CausalBuffer<T> {
     #[doc(alias("state transfer"))]
     pub fn advance(&mut self, delivered: &VersionVector, retired: &Retired) -> Result<(), Error> {
         self.check_own(delivered)?;
-        let more = |(_, last, _): (usize, Dot, u64)| last.actor();
-        let held = |actor: &StoreId| self.frozen && self.reached.is_retired(*actor);
-        if let Some(actor) = delivered.beyond(&self.reached, 0).map(more).find(held) {
-            return Err(Error::Retired { actor });
+        // A frozen buffer has reported the final counts of its retired actors, so those must not grow.
+        if self.frozen {
+            for (_, last, _) in delivered.beyond(&self.accepted, 0) {
+                if self.accepted.is_retired(last.actor()) {
+                    return Err(Error::Retired { actor: last.actor() });
+                }
+            }
         }
         let mut list = self.retired.clone();
         list.merge(retired)?;
@@ -45,20 +48,20 @@ impl<T> CausalBuffer<T> {
             list.compact(&mut vector)?;
             Ok(vector)
         };
-        let reached = advanced(&self.reached)?;
+        let accepted = advanced(&self.accepted)?;
         let mine = advanced(&self.delivered)?;
-        self.install(reached, mine, list, delivered)
+        self.install(accepted, mine, list, delivered)
     }
 
     /// Installs the vectors and the list. Discards messages that are covered or come from listed actors.
     pub(super) fn install(
         &mut self,
-        reached: VersionVector,
+        accepted: VersionVector,
         delivered: VersionVector,
         retired: Retired,
         covered: &VersionVector,
     ) -> Result<(), Error> {
-        self.fits(&reached, None)?;
+        self.check_actor_limit(&accepted, None)?;
         let stays = |dot: Dot| !covered.contains(dot) && !retired.contains(dot.actor());
         let limit = self.config.waiting_max;
         if self.ready.iter().filter(|message| stays(message.dot)).count() >= limit {
@@ -66,10 +69,10 @@ impl<T> CausalBuffer<T> {
         }
         self.ready.retain(|message| stays(message.dot));
         self.retain_waiting(stays);
-        self.reached = reached;
+        self.accepted = accepted;
         self.delivered = delivered;
         self.retired = retired;
-        let actors: Vec<StoreId> = self.lacking.keys().copied().collect();
+        let actors: Vec<StoreId> = self.dependents.keys().copied().collect();
         self.wake(actors);
         Ok(())
     }
@@ -77,8 +80,8 @@ impl<T> CausalBuffer<T> {
     /// Discards the waiting messages that `stays` rejects, and their dependency records.
     pub(super) fn retain_waiting(&mut self, stays: impl Fn(Dot) -> bool) {
         self.waiting.retain(|dot, _| stays(*dot));
-        self.lacking.retain(|_, queue| {
-            queue.retain(|lack| stays(lack.message));
+        self.dependents.retain(|_, queue| {
+            queue.retain(|dependency| stays(dependency.message));
             !queue.is_empty()
         });
     }

@@ -1,3 +1,7 @@
+//! The causal buffer's main path: broadcasting, receiving and delivering.
+//!
+//! A received message *waits* until its dependencies are ready, is *ready* until it is polled, and is then *delivered*.
+
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
@@ -122,13 +126,13 @@ pub struct CausalBuffer<T> {
     pub(super) delivered: VersionVector,
     // Counts ready messages too, so that their dependents can become ready. Has all actors of `delivered`. Together
     // with the senders of waiting messages, it stays within `actors_max`.
-    pub(super) reached: VersionVector,
+    pub(super) accepted: VersionVector,
     pub(super) ready: VecDeque<CausalMessage<T>>,
     pub(super) waiting: BTreeMap<Dot, CausalMessage<T>>,
-    // The first unmet dependency of each waiting message, by actor.
-    pub(super) lacking: BTreeMap<StoreId, BTreeSet<Lack>>,
+    // The first unmet dependency of each waiting message, by the actor that it waits for.
+    pub(super) dependents: BTreeMap<StoreId, BTreeSet<Dependency>>,
     pub(super) retired: Retired,
-    // Whether messages from actors retired in `reached` are rejected.
+    // Whether messages from actors retired in `accepted` are rejected.
     pub(super) frozen: bool,
 }
 
@@ -199,29 +203,28 @@ impl<T> CausalBuffer<T> {
         if self.retired.contains(dot.actor()) {
             return Err(Refused { message, error: Error::Retired { actor: dot.actor() } });
         }
-        if self.reached.contains(dot) || self.waiting.contains_key(&dot) {
+        if self.accepted.contains(dot) || self.waiting.contains_key(&dot) {
             return Ok(Received::Duplicate);
         }
-        let lacks = match self.check(&message) {
-            Ok(lacks) => lacks,
+        let unmet = match self.check(&message) {
+            Ok(unmet) => unmet,
             Err(error) => return Err(Refused { message, error }),
         };
         let limit = self.config.waiting_max;
-        let (taken, full) = match lacks {
-            Some(_) => (self.waiting.len(), Error::TooManyWaiting { limit }),
-            None => (self.ready.len(), Error::TooManyReady { limit }),
-        };
-        if taken >= limit {
-            return Err(Refused { message, error: full });
-        }
-        let Some(lacks) = lacks else {
-            self.reach(message);
+        let Some(unmet) = unmet else {
+            if self.ready.len() >= limit {
+                return Err(Refused { message, error: Error::TooManyReady { limit } });
+            }
+            self.make_ready(message);
             if !self.waiting.is_empty() {
                 self.wake(Vec::from([dot.actor()]));
             }
             return Ok(Received::Ready);
         };
-        self.park(lacks);
+        if self.waiting.len() >= limit {
+            return Err(Refused { message, error: Error::TooManyWaiting { limit } });
+        }
+        self.index_waiting(unmet);
         self.waiting.insert(dot, message);
         Ok(Received::Waiting)
     }
@@ -241,7 +244,7 @@ impl<T> CausalBuffer<T> {
         let message = self.ready.pop_front()?;
         let actor = message.dot.actor();
         let counter = message.dot.counter();
-        self.delivered.raise(actor, counter).expect("it was reached, and all that was reached fits");
+        self.delivered.raise(actor, counter).expect("`accepted` has this actor, and is within the limit");
         Some(message)
     }
 
@@ -256,12 +259,12 @@ impl<T> CausalBuffer<T> {
         if delivered.len() > config.actors_max {
             return Err(Error::TooManyActors { limit: config.actors_max });
         }
-        let reached = delivered.clone();
+        let accepted = delivered.clone();
         let retired = Retired::new();
         let ready = VecDeque::new();
         let waiting = BTreeMap::new();
-        let lacking = BTreeMap::new();
-        Ok(Self { actor, config, delivered, reached, ready, waiting, lacking, retired, frozen: false })
+        let dependents = BTreeMap::new();
+        Ok(Self { actor, config, delivered, accepted, ready, waiting, dependents, retired, frozen: false })
     }
 
     /// The number of broadcasts per actor that were polled, made by this node, or skipped by
@@ -281,81 +284,85 @@ impl<T> CausalBuffer<T> {
         if self.retired.contains(self.actor) {
             return Err(Error::Retired { actor: self.actor });
         }
-        if !self.reached.has_entry(self.actor) {
-            self.fits(&self.reached, Some(self.actor))?;
+        if !self.accepted.has_entry(self.actor) {
+            self.check_actor_limit(&self.accepted, Some(self.actor))?;
         }
-        let dot = self.reached.increment(self.actor)?;
-        self.delivered.raise(self.actor, dot.counter()).expect("it has no more actors than `reached`");
+        let dot = self.accepted.increment(self.actor)?;
+        self.delivered.raise(self.actor, dot.counter()).expect("it has no more actors than `accepted`");
         Ok(dot)
     }
 
     /// Validates a message and returns its first unmet dependency.
-    fn check(&self, message: &CausalMessage<T>) -> Result<Option<Lack>, Error> {
+    fn check(&self, message: &CausalMessage<T>) -> Result<Option<Dependency>, Error> {
         let sender = message.dot.actor();
         let clock = &message.clock;
-        if self.frozen && self.reached.is_retired(sender) {
+        if self.frozen && self.accepted.is_retired(sender) {
             return Err(Error::Retired { actor: sender });
         }
         self.check_own(clock)?;
         if clock.len() > self.config.actors_max {
             return Err(Error::TooManyActors { limit: self.config.actors_max });
         }
-        if !self.reached.has_entry(sender) {
-            self.fits(&self.reached, Some(sender))?;
+        if !self.accepted.has_entry(sender) {
+            self.check_actor_limit(&self.accepted, Some(sender))?;
         }
         let mut first = None;
-        for (place, last, reached) in self.beyond(message, 0) {
+        for (index, last, accepted) in self.beyond(message, 0) {
             let claimed = last.counter();
-            let limit = reached.saturating_add(self.config.ahead_max);
+            let limit = accepted.saturating_add(self.config.ahead_max);
             if claimed > limit {
                 return Err(Error::TooFarAhead { actor: last.actor(), claimed, limit });
             }
-            first = first.or_else(|| Lack::of(message.dot, place, last, reached));
+            if first.is_none() {
+                first = Dependency::of(message.dot, index, last, accepted);
+            }
         }
         Ok(first)
     }
 
+    /// Detects a rollback of this node: `clock` must not count more of its broadcasts than it has made.
     pub(super) fn check_own(&self, clock: &VersionVector) -> Result<(), Error> {
-        if self.retired.contains(self.actor) { Ok(()) } else { self.reached.vouch(self.actor, clock) }
+        if self.retired.contains(self.actor) { Ok(()) } else { self.accepted.vouch(self.actor, clock) }
     }
 
-    /// The entries of the message's clock, from `start` on, that exceed `reached`. Its own entry is included.
+    /// The entries of the message's clock, from `start` on, that exceed `accepted`. Its own entry is included.
     pub(super) fn beyond<'a>(
         &'a self,
         message: &'a CausalMessage<T>,
         start: usize,
     ) -> impl Iterator<Item = (usize, Dot, u64)> + 'a {
-        let beyond = message.clock.beyond(&self.reached, start);
+        let beyond = message.clock.beyond(&self.accepted, start);
         beyond.filter(|(_, last, _)| !self.retired.contains(last.actor()))
     }
 
-    fn park(&mut self, lacks: Lack) {
-        self.lacking.entry(lacks.actor).or_default().insert(lacks);
+    fn index_waiting(&mut self, unmet: Dependency) {
+        self.dependents.entry(unmet.actor).or_default().insert(unmet);
     }
 
-    fn reach(&mut self, message: CausalMessage<T>) {
+    fn make_ready(&mut self, message: CausalMessage<T>) {
         let actor = message.dot.actor();
         let counter = message.dot.counter();
-        self.reached.raise(actor, counter).expect("there was room for its sender when it was taken in");
+        self.accepted.raise(actor, counter).expect("`receive` has checked that its sender fits");
         self.ready.push_back(message);
     }
 
     /// Rechecks the messages that wait for these actors, then their dependents.
     pub(super) fn wake(&mut self, mut actors: Vec<StoreId>) {
         while let Some(actor) = actors.pop() {
-            while let Some(Lack { message: dot, place, .. }) = self.take_met(actor) {
+            while let Some(Dependency { message: dot, index, .. }) = self.take_met(actor) {
                 let Some(message) = self.waiting.get(&dot) else {
-                    debug_assert!(false, "an entry of `lacking` for each that waits, and no more");
+                    debug_assert!(false, "each entry of `dependents` belongs to a waiting message");
                     continue;
                 };
-                // Dependencies before `place` are already met.
-                let mut rest = self.beyond(message, place);
-                let lacks = rest.find_map(|(place, last, reached)| Lack::of(dot, place, last, reached));
+                // Dependencies before `index` are already met.
+                let mut rest = self.beyond(message, index);
+                let unmet =
+                    rest.find_map(|(index, last, accepted)| Dependency::of(dot, index, last, accepted));
                 drop(rest);
-                if let Some(lacks) = lacks {
-                    self.park(lacks);
+                if let Some(unmet) = unmet {
+                    self.index_waiting(unmet);
                 } else if let Some(message) = self.waiting.remove(&dot) {
-                    self.reach(message);
+                    self.make_ready(message);
                     actors.push(dot.actor());
                 }
             }
@@ -363,34 +370,34 @@ impl<T> CausalBuffer<T> {
     }
 
     /// Removes one dependency on `actor` that is now met.
-    fn take_met(&mut self, actor: StoreId) -> Option<Lack> {
-        let reached = self.reached.get(actor);
-        let queue = self.lacking.get_mut(&actor)?;
-        if queue.first()?.counter > reached && !self.retired.contains(actor) {
+    fn take_met(&mut self, actor: StoreId) -> Option<Dependency> {
+        let accepted = self.accepted.get(actor);
+        let queue = self.dependents.get_mut(&actor)?;
+        if queue.first()?.counter > accepted && !self.retired.contains(actor) {
             return None;
         }
         let met = queue.pop_first();
         if queue.is_empty() {
-            self.lacking.remove(&actor);
+            self.dependents.remove(&actor);
         }
         met
     }
 }
 
-/// A message's first unmet dependency.
+/// A message's first unmet dependency. It sorts by `counter` first, so an actor's dependencies are met in order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) struct Lack {
+pub(super) struct Dependency {
     counter: u64,
     pub(super) message: Dot,
     actor: StoreId,
     // The actor's index in the message's clock.
-    place: usize,
+    index: usize,
 }
 
-impl Lack {
+impl Dependency {
     /// The unmet dependency on the actor of `last`, if any. A message does not depend on itself.
-    fn of(message: Dot, place: usize, last: Dot, reached: u64) -> Option<Self> {
+    fn of(message: Dot, index: usize, last: Dot, accepted: u64) -> Option<Self> {
         let counter = last.counter() - u64::from(last == message);
-        (counter > reached).then_some(Self { counter, message, actor: last.actor(), place })
+        (counter > accepted).then_some(Self { counter, message, actor: last.actor(), index })
     }
 }

@@ -1,3 +1,5 @@
+//! A broadcast message and its encoding.
+
 use alloc::vec::Vec;
 use core::fmt;
 

@@ -1,3 +1,5 @@
+//! Finds the broadcasts that waiting messages depend on, so that the caller can fetch them.
+
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
@@ -18,27 +20,28 @@ impl<T> CausalBuffer<T> {
     /// logarithmic work per awaited actor.
     pub fn missing(&self) -> Vec<Missing> {
         // The range of missing dependencies for each actor.
-        let mut needed: BTreeMap<StoreId, (u64, u64)> = BTreeMap::new();
+        let mut needed: BTreeMap<StoreId, Missing> = BTreeMap::new();
         for message in self.waiting.values() {
-            for (_, last, reached) in self.beyond(message, 0) {
-                // The message itself has arrived.
+            for (_, last, accepted) in self.beyond(message, 0) {
                 let actor = last.actor();
+                // A message does not depend on itself.
                 let last = last.counter() - u64::from(last == message.dot);
-                if last == reached {
+                if last == accepted {
                     continue;
                 }
-                if let Some((_, most)) = needed.get_mut(&actor) {
-                    *most = last.max(*most);
+                if let Some(range) = needed.get_mut(&actor) {
+                    range.last = range.last.max(last);
                 } else if needed.len() < Self::MISSING_MAX {
-                    needed.insert(actor, (reached + 1, last));
+                    needed.insert(actor, Missing { actor, first: accepted + 1, last });
                 }
             }
         }
+        // The messages that are waiting themselves split those ranges.
         let mut missing = Vec::new();
-        for (actor, (mut first, last)) in needed {
-            let here = self.waiting.range(Dot::of(actor, first)..=Dot::of(actor, last));
+        for Missing { actor, mut first, last } in needed.into_values() {
+            let arrived = self.waiting.range(Dot::of(actor, first)..=Dot::of(actor, last));
             // A sentinel past the range closes the last gap.
-            for stop in here.map(|(dot, _)| dot.counter()).chain([last + 1]) {
+            for stop in arrived.map(|(dot, _)| dot.counter()).chain([last + 1]) {
                 if missing.len() == Self::MISSING_MAX {
                     return missing;
                 }

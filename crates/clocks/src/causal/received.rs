@@ -1,3 +1,5 @@
+//! What a causal buffer did with a message.
+
 use core::fmt;
 
 use crate::Error;

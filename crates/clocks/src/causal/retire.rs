@@ -26,12 +26,12 @@ impl<T> CausalBuffer<T> {
         if self.retired.contains(actor) {
             return Ok(0);
         }
-        let mut reached = self.reached.clone();
-        reached.retire(actor)?;
-        self.fits(&reached, None)?;
+        let mut accepted = self.accepted.clone();
+        accepted.retire(actor)?;
+        self.check_actor_limit(&accepted, None)?;
         let mut delivered = self.delivered.clone();
         let count = delivered.retire(actor)?;
-        self.reached = reached;
+        self.accepted = accepted;
         self.delivered = delivered;
         Ok(count)
     }
@@ -48,9 +48,9 @@ impl<T> CausalBuffer<T> {
     ///
     /// [`Error::ActorInUse`] if a message from a retired actor is ready. Poll it first.
     pub fn freeze(&mut self) -> Result<&VersionVector, Error> {
-        self.none_ready(|actor| self.reached.is_retired(actor))?;
-        let reached = self.reached.clone();
-        self.retain_waiting(|dot| !reached.is_retired(dot.actor()));
+        self.check_none_ready(|actor| self.accepted.is_retired(actor))?;
+        let accepted = self.accepted.clone();
+        self.retain_waiting(|dot| !accepted.is_retired(dot.actor()));
         self.frozen = true;
         Ok(&self.delivered)
     }
@@ -71,21 +71,26 @@ impl<T> CausalBuffer<T> {
     ///   must [`advance`](Self::advance) to a peer's state.
     /// - [`Error::TooManyActors`] if the list would exceed its limit.
     pub fn compact(&mut self, retired: &Retired) -> Result<usize, Error> {
-        self.none_ready(|actor| retired.contains(actor))?;
-        let mut reached = self.reached.clone();
+        self.check_none_ready(|actor| retired.contains(actor))?;
+        let mut accepted = self.accepted.clone();
         let mut delivered = self.delivered.clone();
-        let dropped = retired.compact(&mut reached)?;
+        let dropped = retired.compact(&mut accepted)?;
         retired.compact(&mut delivered)?;
         let mut list = self.retired.clone();
         list.merge(retired)?;
-        self.install(reached, delivered, list, &VersionVector::new())?;
+        self.install(accepted, delivered, list, &VersionVector::new())?;
         self.frozen = false;
         Ok(dropped)
     }
 
-    fn none_ready(&self, of: impl Fn(StoreId) -> bool) -> Result<(), Error> {
-        let mut senders = self.ready.iter().map(|message| message.dot.actor());
-        senders.find(|actor| of(*actor)).map_or(Ok(()), |actor| Err(Error::ActorInUse { actor }))
+    fn check_none_ready(&self, is_leaving: impl Fn(StoreId) -> bool) -> Result<(), Error> {
+        for message in &self.ready {
+            let actor = message.dot.actor();
+            if is_leaving(actor) {
+                return Err(Error::ActorInUse { actor });
+            }
+        }
+        Ok(())
     }
 
     /// The actors whose entries were pruned by [`compact`](Self::compact) or [`advance`](Self::advance).
@@ -93,16 +98,20 @@ impl<T> CausalBuffer<T> {
         &self.retired
     }
 
-    /// Checks that `reached`, `sender` and the senders of waiting messages fit the actor limit. Counting them on
+    /// Checks that `accepted`, `sender` and the senders of waiting messages fit the actor limit. Counting them on
     /// arrival means that no message has to be dropped when it becomes ready.
-    pub(super) fn fits(&self, reached: &VersionVector, sender: Option<StoreId>) -> Result<(), Error> {
+    pub(super) fn check_actor_limit(
+        &self,
+        accepted: &VersionVector,
+        sender: Option<StoreId>,
+    ) -> Result<(), Error> {
         let limit = self.config.actors_max;
-        if reached.len() + self.waiting.len() < limit {
+        if accepted.len() + self.waiting.len() < limit {
             return Ok(());
         }
         let senders = self.waiting.keys().map(|dot| dot.actor()).chain(sender);
-        let absent = senders.filter(|actor| !reached.has_entry(*actor));
+        let absent = senders.filter(|actor| !accepted.has_entry(*actor));
         let coming = absent.collect::<BTreeSet<StoreId>>().len();
-        if reached.len() + coming <= limit { Ok(()) } else { Err(Error::TooManyActors { limit }) }
+        if accepted.len() + coming <= limit { Ok(()) } else { Err(Error::TooManyActors { limit }) }
     }
 }

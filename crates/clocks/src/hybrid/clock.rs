@@ -1,9 +1,14 @@
+//! The hybrid logical clock, and the persisted bound that keeps it monotonic across restarts.
+//!
+//! The arithmetic is on a timestamp's `u64` form. The counter is its low 16 bits, so the paper's update rules reduce to
+//! `max(wall, last + 1, received + 1)`.
+
 use core::time::Duration;
 
 use quorate_core::Time;
 
 use super::HybridStamp;
-use crate::sync::{Alone, AtomicU64, Ordering};
+use crate::sync::{AtomicU64, Ordering, PaddedAtomic};
 use crate::{Error, TimeSource};
 
 /// The limits on clock skew and clock jumps for a [`HybridClock`].
@@ -64,10 +69,11 @@ impl Default for HybridConfig {
 #[doc(alias("HLC", "hybrid logical clock"))]
 #[derive(Debug)]
 pub struct HybridClock<S> {
-    last: Alone,
+    last: PaddedAtomic,
     // The largest timestamp that may be issued. `u64::MAX - 1` for a non-durable clock, so that one comparison on the
     // hot path also prevents overflow.
     bound: AtomicU64,
+    // `drift_max` and `leap_max`, as differences of timestamps.
     drift: u64,
     leap: u64,
     source: S,
@@ -147,8 +153,9 @@ impl<S: TimeSource> HybridClock<S> {
         // The returned timestamp is `received + 1`, which must also be within the limit.
         let limit = wall.saturating_add(self.drift);
         let received = received.as_u64();
-        if received >= limit && received > self.last.0.load(Ordering::Relaxed) {
-            return Err(self.refuse(received, limit));
+        // A timestamp that this clock has already reached cannot move it, however far ahead of the wall clock it is.
+        if received >= limit && received > self.last.load(Ordering::Relaxed) {
+            return Err(self.drift_error(received, limit));
         }
         self.advance(wall.max(received.saturating_add(1)))
     }
@@ -184,7 +191,7 @@ impl<S: TimeSource> HybridClock<S> {
 
     /// The last timestamp issued. Before the first, the persisted bound or zero.
     pub fn last(&self) -> HybridStamp {
-        HybridStamp::from_u64(self.last.0.load(Ordering::Relaxed))
+        HybridStamp::from_u64(self.last.load(Ordering::Relaxed))
     }
 
     /// The largest timestamp that may be issued: the confirmed bound of a durable clock.
@@ -243,38 +250,38 @@ impl<S: TimeSource> HybridClock<S> {
     }
 
     fn starting(source: S, config: HybridConfig, last: u64, bound: u64) -> Self {
-        let drift = raw(config.drift_max).max(raw(Duration::from_millis(1)));
-        let leap = raw(config.leap_max);
+        let drift = stamp_distance(config.drift_max).max(stamp_distance(Duration::from_millis(1)));
+        let leap = stamp_distance(config.leap_max);
         // A corrupt bound of `u64::MAX` would otherwise be issued repeatedly.
         let bound = bound.min(u64::MAX - 1);
-        Self { last: Alone::new(last), bound: AtomicU64::new(bound), drift, leap, source }
+        Self { last: PaddedAtomic::new(last), bound: AtomicU64::new(bound), drift, leap, source }
     }
 
     fn propose(&self, wall: u64, ahead: Duration) -> BoundProposal {
         // Without a drift bound there is none to add.
         let drift = if self.drift == u64::MAX { 0 } else { self.drift };
-        let bound = wall.saturating_add(drift).saturating_add(raw(ahead));
-        let least = self.last.0.load(Ordering::Relaxed).saturating_add(AHEAD_MIN);
+        let bound = wall.saturating_add(drift).saturating_add(stamp_distance(ahead));
+        let least = self.last.load(Ordering::Relaxed).saturating_add(AHEAD_MIN);
         BoundProposal { stamp: HybridStamp::from_u64(bound.max(least).min(u64::MAX - 1)) }
     }
 
     #[inline]
     fn wall(&self) -> u64 {
-        (self.source.reading().as_nanos() / NANOS_A_MILLI) << 16
+        (self.source.reading().as_nanos() / NANOS_PER_MILLI) << 16
     }
 
     // Relaxed is enough: all threads see one modification order of `last`, and a stamp guards no other memory. A thread
     // that has seen a stamp reads no older value of `last` afterwards.
     #[inline]
     fn advance(&self, floor: u64) -> Result<HybridStamp, Error> {
-        let mut last = self.last.0.load(Ordering::Relaxed);
+        let mut last = self.last.load(Ordering::Relaxed);
         loop {
             let next = floor.max(last.saturating_add(1));
             let bound = self.bound.load(Ordering::Acquire);
             if next > bound {
-                return Err(self.bounded(next, bound));
+                return Err(self.bound_error(next, bound));
             }
-            match self.last.0.compare_exchange_weak(last, next, Ordering::Relaxed, Ordering::Relaxed) {
+            match self.last.compare_exchange_weak(last, next, Ordering::Relaxed, Ordering::Relaxed) {
                 Ok(_) => return Ok(HybridStamp::from_u64(next)),
                 Err(current) => last = current,
             }
@@ -282,12 +289,12 @@ impl<S: TimeSource> HybridClock<S> {
     }
 
     #[cold]
-    fn refuse(&self, received: u64, limit: u64) -> Error {
+    fn drift_error(&self, received: u64, limit: u64) -> Error {
         Error::Drift { received: HybridStamp::from_u64(received), limit: HybridStamp::from_u64(limit) }
     }
 
     #[cold]
-    fn bounded(&self, wanted: u64, bound: u64) -> Error {
+    fn bound_error(&self, wanted: u64, bound: u64) -> Error {
         if bound == u64::MAX - 1 {
             return Error::Exhausted;
         }
@@ -315,12 +322,12 @@ impl BoundProposal {
 /// the wall clock.
 const AHEAD_MIN: u64 = 4 << 16;
 
-/// A duration as a difference of stamps, whole milliseconds, rounded up, saturating.
-fn raw(duration: Duration) -> u64 {
-    match u64::try_from(duration.as_nanos().div_ceil(NANOS_A_MILLI.into())) {
+/// Converts a duration to a difference of timestamps. It rounds up to whole milliseconds, and saturates.
+fn stamp_distance(duration: Duration) -> u64 {
+    match u64::try_from(duration.as_nanos().div_ceil(NANOS_PER_MILLI.into())) {
         Ok(millis) if millis <= HybridStamp::MILLIS_MAX => millis << 16,
         _ => u64::MAX,
     }
 }
 
-const NANOS_A_MILLI: u64 = 1_000_000;
+const NANOS_PER_MILLI: u64 = 1_000_000;

@@ -1,3 +1,5 @@
+//! A hybrid timestamp that its node's ID makes unique.
+
 use core::fmt;
 use core::str::FromStr;
 

@@ -15,16 +15,16 @@ impl BitWriter {
         Self { bytes: Vec::new(), free: 0 }
     }
 
-    /// The lowest `count` bits.
+    /// Writes the lowest `count` bits.
     pub(super) fn put(&mut self, bits: u64, count: u32) {
-        for place in (0..count).rev() {
+        for shift in (0..count).rev() {
             if self.free == 0 {
                 self.bytes.push(0);
                 self.free = 8;
             }
             self.free -= 1;
             if let Some(last) = self.bytes.last_mut() {
-                *last |= ((bits >> place & 1) as u8) << self.free;
+                *last |= ((bits >> shift & 1) as u8) << self.free;
             }
         }
     }

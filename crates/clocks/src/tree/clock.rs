@@ -1,6 +1,8 @@
+//! The interval tree clock: an identity and an event tree, with the paper's fork, event, peek and join.
+
 use alloc::vec::Vec;
 use core::cmp::Ordering;
-use core::{fmt, mem};
+use core::fmt;
 
 use super::bits::{BitReader, BitWriter};
 use super::event::{Events, STEP_MAX};
@@ -98,7 +100,7 @@ impl IntervalTreeClock {
         if self.id.is_none() {
             return Err(Error::Anonymous);
         }
-        self.events.happen(&self.id)
+        self.events.record_event(&self.id)
     }
 
     /// Returns an anonymous copy of the history, to attach to a message or a version.
@@ -128,7 +130,7 @@ impl IntervalTreeClock {
         let id = self.id.sum(&other.id)?;
         self.events.join(&other.events, &id)?;
         self.id = id;
-        drop(mem::replace(&mut other.id, Identity::none()));
+        other.id = Identity::none();
         Ok(())
     }
 
@@ -139,13 +141,13 @@ impl IntervalTreeClock {
 
     /// Returns the causal order of this history relative to `other`.
     pub fn compare(&self, other: &Self) -> Causality {
-        Causality::of(!other.events.within(&self.events), !self.events.within(&other.events))
+        Causality::of(!other.events.leq(&self.events), !self.events.leq(&other.events))
     }
 
     /// Whether this history includes all of `other` ([`Causality::After`] or [`Causality::Equal`]). Costs half as much
     /// as [`compare`](Self::compare).
     pub fn descends(&self, other: &Self) -> bool {
-        other.events.within(&self.events)
+        other.events.leq(&self.events)
     }
 
     /// Encodes the identity and history as a bit stream. The seed takes one byte.

@@ -30,14 +30,14 @@ impl Events {
         Self(vec![leaf(0)])
     }
 
-    /// Whether this history is contained in `other`.
-    pub(super) fn within(&self, other: &Self) -> bool {
-        within(&self.0, 0, &other.0, 0)
+    /// Whether this history is contained in `other`: the paper's `leq`.
+    pub(super) fn leq(&self, other: &Self) -> bool {
+        leq(&self.0, 0, &other.0, 0)
     }
 
     /// Merges `other`, provided that the owner of `id` still has room for an event, in both counts and nodes.
     pub(super) fn join(&mut self, other: &Self, id: &Identity) -> Result<(), Error> {
-        if other.within(self) {
+        if other.leq(self) {
             return self.check_room(id);
         }
         let mine = max(&self.0);
@@ -46,7 +46,7 @@ impl Events {
         if received > limit.max(mine) {
             return Err(Error::StepTooFar { received, limit });
         }
-        if self.within(other) {
+        if self.leq(other) {
             other.check_room(id)?;
             self.0.clone_from(&other.0);
             return Ok(());
@@ -68,14 +68,15 @@ impl Events {
         if fits { Ok(()) } else { Err(Error::TreeTooLarge { limit: NODES_MAX }) }
     }
 
+    /// How many nodes the next event of the owner of `id` may add: two for each new level.
     fn new_nodes(&self, id: &Identity) -> usize {
         cost(id.nodes(), 0, Some(&self.0)).map_or(0, |(cost, _)| 2 * (cost / NEW_LEVEL) as usize)
     }
 
     /// Records an event of the owner of `id`: by the paper's fill if that simplifies the tree, and otherwise by the
     /// grow that adds the fewest nodes.
-    pub(super) fn happen(&mut self, id: &Identity) -> Result<(), Error> {
-        if fills(id.nodes(), &self.0) {
+    pub(super) fn record_event(&mut self, id: &Identity) -> Result<(), Error> {
+        if can_fill(id.nodes(), &self.0) {
             let mut out = Vec::with_capacity(self.0.len());
             fill(id.nodes(), &self.0, &mut out);
             self.0 = out;
@@ -86,43 +87,43 @@ impl Events {
 
     fn grow(&mut self, id: &[u32]) -> Result<(), Error> {
         let Some((_, target)) = cost(id, 0, Some(&self.0)) else { return Err(Error::Anonymous) };
-        let goal = self.descend(id, target, 0);
-        if goal.events >= EVENTS_MAX {
+        let point = self.descend(id, target, 0);
+        if point.events >= EVENTS_MAX {
             return Err(Error::Exhausted);
         }
-        if goal.way.is_empty() {
-            self.0[goal.at].events += 1;
+        if point.path.is_empty() {
+            self.0[point.at].events += 1;
             return Ok(());
         }
-        let more = 2 * goal.way.len();
+        let more = 2 * point.path.len();
         debug_assert!(self.0.len() + more <= NODES_MAX, "whatever changes a clock leaves room for an event");
         self.descend(id, target, more as u32);
-        let events = self.0[goal.at].events;
-        self.0.splice(goal.at..=goal.at, sprout(events, &goal.way));
+        let events = self.0[point.at].events;
+        self.0.splice(point.at..=point.at, expand_leaf(events, &point.path));
         Ok(())
     }
 
     /// Follows `id` towards its leaf at `target`, as far as the tree goes. Adds `more` to the size of each inner node
     /// on the path.
-    fn descend(&mut self, id: &[u32], target: usize, more: u32) -> Goal {
+    fn descend(&mut self, id: &[u32], target: usize, more: u32) -> GrowthPoint {
         let mut id_at = 0;
-        let mut goal = Goal { at: 0, events: self.0[0].events, way: Vec::new() };
+        let mut point = GrowthPoint { at: 0, events: self.0[0].events, path: Vec::new() };
         while id[id_at] != ALL {
             let left = id_at + 1;
             let right = left + id[left].max(1) as usize;
             let goes_right = target >= right;
             id_at = if goes_right { right } else { left };
-            if goal.way.is_empty() && self.0[goal.at].size > 1 {
-                let left = goal.at + 1;
+            if point.path.is_empty() && self.0[point.at].size > 1 {
+                let left = point.at + 1;
                 let right = left + self.0[left].size as usize;
-                self.0[goal.at].size += more;
-                goal.at = if goes_right { right } else { left };
-                goal.events += self.0[goal.at].events;
+                self.0[point.at].size += more;
+                point.at = if goes_right { right } else { left };
+                point.events += self.0[point.at].events;
             } else {
-                goal.way.push(goes_right);
+                point.path.push(goes_right);
             }
         }
-        goal
+        point
     }
 
     pub(super) fn write_to(&self, bits: &mut BitWriter) {
@@ -140,25 +141,27 @@ impl Events {
 }
 
 /// Where to count an event: at a leaf, or at the end of a new path below it.
-struct Goal {
+struct GrowthPoint {
+    /// The index of the leaf.
     at: usize,
+    /// The leaf's count, including those of its ancestors.
     events: u64,
-    /// Right turns are true.
-    way: Vec<bool>,
+    /// The turns below the leaf. Right turns are true.
+    path: Vec<bool>,
 }
 
-/// Expands a leaf into a tree with one more event at the end of `way`.
-fn sprout(events: u64, way: &[bool]) -> Vec<Node> {
-    let mut out = Vec::with_capacity(2 * way.len() + 1);
-    for (level, goes_right) in way.iter().enumerate() {
-        let size = 2 * (way.len() - level) as u32 + 1;
+/// Expands a leaf into a tree with one more event at the end of `path`.
+fn expand_leaf(events: u64, path: &[bool]) -> Vec<Node> {
+    let mut out = Vec::with_capacity(2 * path.len() + 1);
+    for (level, goes_right) in path.iter().enumerate() {
+        let size = 2 * (path.len() - level) as u32 + 1;
         out.push(Node { events: if level == 0 { events } else { 0 }, size });
         if *goes_right {
             out.push(leaf(0));
         }
     }
     out.push(leaf(1));
-    out.extend(way.iter().filter(|goes_right| !**goes_right).map(|_| leaf(0)));
+    out.extend(path.iter().filter(|goes_right| !**goes_right).map(|_| leaf(0)));
     out
 }
 
@@ -178,7 +181,7 @@ fn children(node: &[Node]) -> (&[Node], &[Node]) {
 }
 
 /// Whether `a`, offset by `a_base`, is nowhere above `b`, offset by `b_base`.
-fn within(a: &[Node], a_base: u64, b: &[Node], b_base: u64) -> bool {
+fn leq(a: &[Node], a_base: u64, b: &[Node], b_base: u64) -> bool {
     let a_events = a_base + a[0].events;
     let b_events = b_base + b[0].events;
     // A node's own count is the minimum of its subtree.
@@ -190,10 +193,10 @@ fn within(a: &[Node], a_base: u64, b: &[Node], b_base: u64) -> bool {
     }
     let (a_left, a_right) = children(a);
     if b.len() == 1 {
-        return within(a_left, a_events, b, b_base) && within(a_right, a_events, b, b_base);
+        return leq(a_left, a_events, b, b_base) && leq(a_right, a_events, b, b_base);
     }
     let (b_left, b_right) = children(b);
-    within(a_left, a_events, b_left, b_events) && within(a_right, a_events, b_right, b_events)
+    leq(a_left, a_events, b_left, b_events) && leq(a_right, a_events, b_right, b_events)
 }
 
 /// Writes the higher of `a` and `b` everywhere, relative to `base`.
@@ -201,10 +204,10 @@ fn join(a: &[Node], a_base: u64, b: &[Node], b_base: u64, base: u64, out: &mut V
     let a_events = a_base + a[0].events;
     let b_events = b_base + b[0].events;
     // A leaf that does not exceed the other tree's minimum changes nothing.
-    let a_hides = a.len() == 1 && a_events <= b_events;
-    let b_hides = b.len() == 1 && b_events <= a_events;
-    if a_hides || b_hides {
-        let (node, events) = if a_hides { (b, b_events) } else { (a, a_events) };
+    let is_a_covered = a.len() == 1 && a_events <= b_events;
+    let is_b_covered = b.len() == 1 && b_events <= a_events;
+    if is_a_covered || is_b_covered {
+        let (node, events) = if is_a_covered { (b, b_events) } else { (a, a_events) };
         out.push(Node { events: events - base, ..node[0] });
         return out.extend_from_slice(&node[1..]);
     }
@@ -215,11 +218,11 @@ fn join(a: &[Node], a_base: u64, b: &[Node], b_base: u64, base: u64, out: &mut V
     let (b_left, b_right) = halves(b);
     join(a_left, a_events, b_left, b_events, least, out);
     join(a_right, a_events, b_right, b_events, least, out);
-    close(out, at);
+    normalize(out, at);
 }
 
 /// Normalizes the nodes written from `at` on into an inner node.
-fn close(out: &mut Vec<Node>, at: usize) {
+fn normalize(out: &mut Vec<Node>, at: usize) {
     let left = at + 1;
     let right = left + out[left].size as usize;
     let least = out[left].events.min(out[right].events);
@@ -250,7 +253,7 @@ fn max(node: &[Node]) -> u64 {
 }
 
 /// Whether [`fill`] would change anything.
-fn fills(id: &[u32], node: &[Node]) -> bool {
+fn can_fill(id: &[u32], node: &[Node]) -> bool {
     if id[0] == NONE || node.len() == 1 {
         return false;
     }
@@ -259,8 +262,8 @@ fn fills(id: &[u32], node: &[Node]) -> bool {
     }
     let (id_left, id_right) = id_children(id);
     let (left, right) = children(node);
-    fills(id_left, left)
-        || fills(id_right, right)
+    can_fill(id_left, left)
+        || can_fill(id_right, right)
         || (id_left[0] == ALL && left[0].events < right[0].events)
         || (id_right[0] == ALL && right[0].events < left[0].events)
 }
@@ -289,7 +292,7 @@ fn fill(id: &[u32], node: &[Node], out: &mut Vec<Node>) {
             fill(id_right, right, out);
         }
     }
-    close(out, at);
+    normalize(out, at);
 }
 
 /// The minimum cost of an event for the owner of `id`, and the position in `id` of the owned leaf to count it at.
@@ -334,7 +337,7 @@ fn read(bits: &mut BitReader<'_>, out: &mut Vec<Node>, base: u64, depth: usize) 
     }
     read(bits, out, total, depth + 1)?;
     read(bits, out, total, depth + 1)?;
-    close(out, at);
+    normalize(out, at);
     // Normalizing changes a tree only if it is not in normal form.
     let same = out.len() > at + 1 && out[at].events == events;
     if same { Ok(()) } else { Err(bits.malformed("not in normal form")) }

@@ -37,18 +37,24 @@ impl Identity {
     pub(super) fn split(&self) -> Result<(Self, Self), Error> {
         // Descend to the first node that can be split. Everything beside the path belongs to other clocks.
         let mut node = self.0.as_slice();
-        let mut way = Vec::new();
+        let mut path = Vec::new();
         while node.len() > 1 {
             let (left, right) = children(node);
             match (left[0], right[0]) {
-                (NONE, _) => (node, _) = (right, way.push(Side::Right)),
-                (_, NONE) => (node, _) = (left, way.push(Side::Left)),
+                (NONE, _) => {
+                    path.push(Side::Right);
+                    node = right;
+                }
+                (_, NONE) => {
+                    path.push(Side::Left);
+                    node = left;
+                }
                 _ => break,
             }
         }
         let (left, right) = match node {
             [NONE] => (vec![NONE], vec![NONE]),
-            [_] if way.len() == DEPTH_MAX => {
+            [_] if path.len() == DEPTH_MAX => {
                 return Err(Error::TreeTooDeep { limit: DEPTH_MAX });
             }
             [_] => (vec![3, ALL, NONE], vec![3, NONE, ALL]),
@@ -62,7 +68,7 @@ impl Identity {
                 (first, second)
             }
         };
-        Ok((Self(wrap(&way, &left)), Self(wrap(&way, &right))))
+        Ok((Self(wrap(&path, &left)), Self(wrap(&path, &right))))
     }
 
     /// The union of two identities.
@@ -108,18 +114,18 @@ enum Side {
     Right,
 }
 
-/// Puts `inner` at the end of `way`, with nothing owned beside it.
-fn wrap(way: &[Side], inner: &[u32]) -> Vec<u32> {
-    let size = inner.len() + 2 * way.len();
+/// Puts `inner` at the end of `path`, with nothing owned beside it.
+fn wrap(path: &[Side], inner: &[u32]) -> Vec<u32> {
+    let size = inner.len() + 2 * path.len();
     let mut out = Vec::with_capacity(size);
-    for (level, side) in way.iter().enumerate() {
+    for (level, side) in path.iter().enumerate() {
         out.push((size - 2 * level) as u32);
         if matches!(side, Side::Right) {
             out.push(NONE);
         }
     }
     out.extend_from_slice(inner);
-    out.extend(way.iter().filter(|side| matches!(side, Side::Left)).map(|_| NONE));
+    out.extend(path.iter().filter(|side| matches!(side, Side::Left)).map(|_| NONE));
     out
 }
 
@@ -135,14 +141,14 @@ fn sum(a: &[u32], b: &[u32], out: &mut Vec<u32>) -> Result<(), Error> {
             out.push(0);
             sum(a_left, b_left, out)?;
             sum(a_right, b_right, out)?;
-            close(out, at);
+            normalize(out, at);
         }
     }
     Ok(())
 }
 
 /// Joins the nodes written from `at` on into an inner node, or two equal leaves into one.
-fn close(out: &mut Vec<u32>, at: usize) {
+fn normalize(out: &mut Vec<u32>, at: usize) {
     let size = out.len() - at;
     if size == 3 && out[at + 1] == out[at + 2] {
         out[at] = out[at + 1];
@@ -167,7 +173,7 @@ fn read(bits: &mut BitReader<'_>, out: &mut Vec<u32>, depth: usize) -> Result<()
     out.push(0);
     read(bits, out, depth + 1)?;
     read(bits, out, depth + 1)?;
-    close(out, at);
+    normalize(out, at);
     if out.len() == at + 1 { Err(bits.malformed("identity not in normal form")) } else { Ok(()) }
 }
 
