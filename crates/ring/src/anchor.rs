@@ -1,3 +1,5 @@
+//! AnchorHash. The fields' docs give their letters in the paper.
+
 use std::collections::BTreeMap;
 
 use quorate_core::NodeId;
@@ -47,7 +49,7 @@ pub struct Anchor {
     /// The paper's `W`, which starts with the working buckets.
     working: Vec<u32>,
     /// `L`: each bucket's index in `working`.
-    place: Vec<u32>,
+    position: Vec<u32>,
     /// `R`: the stack of removed buckets.
     removed: Vec<u32>,
     /// The node of each working bucket.
@@ -90,13 +92,14 @@ impl Anchor {
         }
         let all: Vec<u32> = (0..capacity).collect();
         Ok(Self {
-            buckets: (all.iter())
+            buckets: all
+                .iter()
                 .map(|bucket| Bucket {
                     after: if (*bucket as usize) < nodes { 0 } else { *bucket },
                     successor: *bucket,
                 })
                 .collect(),
-            place: all.clone(),
+            position: all.clone(),
             removed: all[nodes..].iter().rev().copied().collect(),
             working: all,
             ids: vec![NodeId::default(); capacity as usize],
@@ -124,13 +127,13 @@ impl Anchor {
         // Whether a bucket works is unpredictable, so the first hops are computed without branches. They apply only if
         // the bucket is removed and its target outlived it.
         for _ in 0..HOPS {
-            let sent = rehash(hash, at);
-            let next = below(sent, after);
+            let rehashed = rehash(hash, at);
+            let next = below(rehashed, after);
             let bucket = self.buckets[next as usize];
-            let goes = bucket.after < after;
-            hash = choose(goes, sent, hash);
-            at = choose(goes, u64::from(next), u64::from(at)) as u32;
-            after = choose(goes, u64::from(bucket.after), u64::from(after)) as u32;
+            let takes_hop = bucket.after < after;
+            hash = choose(takes_hop, rehashed, hash);
+            at = choose(takes_hop, u64::from(next), u64::from(at)) as u32;
+            after = choose(takes_hop, u64::from(bucket.after), u64::from(after)) as u32;
         }
         if after != 0 {
             at = self.follow(hash, at);
@@ -180,10 +183,10 @@ impl Anchor {
         let Some(bucket) = self.removed.pop() else {
             return Err(Error::TooManyNodes { nodes: count + 1, max: count });
         };
-        let place = self.place[bucket as usize];
+        let position = self.position[bucket as usize];
         self.buckets[bucket as usize] = Bucket { after: 0, successor: bucket };
-        self.place[self.working[count] as usize] = count as u32;
-        self.working[place as usize] = bucket;
+        self.position[self.working[count] as usize] = count as u32;
+        self.working[position as usize] = bucket;
         self.ids[bucket as usize] = node;
         self.members.insert(node, bucket);
         self.epoch = self.epoch.saturating_add(1);
@@ -204,12 +207,12 @@ impl Anchor {
 
     /// Removes a working bucket, which leaves `left` working.
     fn vacate(&mut self, bucket: u32, left: usize) {
-        let place = self.place[bucket as usize];
+        let position = self.position[bucket as usize];
         let last = self.working[left];
         self.removed.push(bucket);
         self.buckets[bucket as usize] = Bucket { after: left as u32, successor: last };
-        self.working[place as usize] = last;
-        self.place[last as usize] = place;
+        self.working[position as usize] = last;
+        self.position[last as usize] = position;
     }
 
     /// The number of changes applied.
@@ -239,8 +242,9 @@ impl Anchor {
         for bucket in &self.removed {
             writer.number(u64::from(*bucket));
         }
-        let works: BTreeMap<u32, NodeId> = self.members.iter().map(|(id, bucket)| (*bucket, *id)).collect();
-        for id in works.values() {
+        let by_bucket: BTreeMap<u32, NodeId> =
+            self.members.iter().map(|(id, bucket)| (*bucket, *id)).collect();
+        for id in by_bucket.values() {
             writer.number(id.get());
         }
         writer.finish()
@@ -309,7 +313,7 @@ fn rehash(hash: u64, bucket: u32) -> u64 {
     product as u64 ^ (product >> 64) as u64
 }
 
-/// One of two numbers, without a branch.
+/// Returns `one` if `first` is true, and `other` otherwise, without a branch.
 #[inline]
 fn choose(first: bool, one: u64, other: u64) -> u64 {
     other ^ ((one ^ other) & 0u64.wrapping_sub(u64::from(first)))

@@ -1,3 +1,5 @@
+//! Consistent hashing with bounded loads, on lock-free counters.
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -53,7 +55,7 @@ pub struct Bounded {
     /// Requests in flight or being placed. At least the sum of the loads.
     total: Arc<Total>,
     /// Removed nodes that may still have requests, in ID order. Kept for queries and in case they rejoin.
-    left: Vec<Counter>,
+    removed: Vec<Counter>,
 }
 
 #[derive(Clone, Debug)]
@@ -89,7 +91,7 @@ impl Load {
 
 impl Counter {
     /// Whether this is the last reference to the counter and the count is 0.
-    fn is_done(&self) -> bool {
+    fn is_idle(&self) -> bool {
         if Arc::strong_count(&self.load) > 1 {
             return false;
         }
@@ -137,7 +139,7 @@ impl Bounded {
             slots: Vec::new(),
             weights: 0,
             total: Arc::new(Total(AtomicU64::new(0))),
-            left: Vec::new(),
+            removed: Vec::new(),
         };
         Ok(blank.with_ring(ring))
     }
@@ -148,25 +150,29 @@ impl Bounded {
     /// stay in the total until they finish, which raises the other nodes' limits.
     pub fn with_ring(&self, ring: Ring) -> Self {
         let known: BTreeMap<NodeId, &Counter> =
-            self.nodes.iter().chain(&self.left).map(|counter| (counter.id, counter)).collect();
+            self.nodes.iter().chain(&self.removed).map(|counter| (counter.id, counter)).collect();
         let counter = |id: NodeId, weight: u32| {
-            let new = || Load { node: id, count: AtomicU64::new(0), total: Arc::clone(&self.total) };
-            let load = known.get(&id).map_or_else(|| Arc::new(new()), |known| Arc::clone(&known.load));
+            let load = match known.get(&id) {
+                Some(known) => Arc::clone(&known.load),
+                None => Arc::new(Load { node: id, count: AtomicU64::new(0), total: Arc::clone(&self.total) }),
+            };
             Counter { id, weight, load }
         };
         let live = ring.nodes().filter(|node| node.weight > 0);
         let nodes: Vec<Counter> = live.map(|node| counter(node.id, node.weight)).collect();
-        let gone = |known: &&Counter| {
+        let is_removed_and_in_use = |known: &&Counter| {
             // This instance can still place requests on its nodes until it is dropped.
-            let takes = find(&self.nodes, known.id).is_some();
-            find(&nodes, known.id).is_none() && (takes || !known.is_done())
+            let is_selectable = find(&self.nodes, known.id).is_some();
+            find(&nodes, known.id).is_none() && (is_selectable || !known.is_idle())
         };
-        let left = known.values().copied().filter(gone).cloned().collect();
+        let removed = known.values().copied().filter(is_removed_and_in_use).cloned().collect();
         let weights = nodes.iter().map(|node| u64::from(node.weight)).sum();
         let mut slots = vec![0; ring.live().map(|(slot, _)| slot + 1).max().unwrap_or(0)];
-        (0..).zip(ring.live()).for_each(|(at, (slot, _))| slots[slot] = at);
+        for (at, (slot, _)) in (0..).zip(ring.live()) {
+            slots[slot] = at;
+        }
         let total = Arc::clone(&self.total);
-        Self { ring, slack_permille: self.slack_permille, nodes, slots, weights, total, left }
+        Self { ring, slack_permille: self.slack_permille, nodes, slots, weights, total, removed }
     }
 
     /// Picks a node for a request and counts it until the guard is dropped.
@@ -236,17 +242,17 @@ impl Bounded {
         }
     }
 
-    /// One round over the candidates.
+    /// Tries the owners of the hash and of its rehashes, and then each node once. Returns the index of the node that admits the request.
     fn place(&self, hash: KeyHash, total: u64) -> Option<usize> {
-        let mut drawn = hash;
-        for _ in 0..DRAWS {
-            let at = self.slots[self.ring.slot_of(drawn)?] as usize;
+        let mut candidate = hash;
+        for _ in 0..REHASHES_MAX {
+            let at = self.slots[self.ring.slot_of(candidate)?] as usize;
             if self.admit(at, total) {
                 return Some(at);
             }
-            drawn = KeyHash::new(mix(drawn.get() ^ SALT));
+            candidate = KeyHash::new(mix(candidate.get() ^ SALT));
         }
-        let start = below(drawn.get(), self.nodes.len() as u32) as usize;
+        let start = below(candidate.get(), self.nodes.len() as u32) as usize;
         (start..self.nodes.len()).chain(0..start).find(|at| self.admit(*at, total))
     }
 
@@ -268,7 +274,7 @@ impl Bounded {
     /// The node's in-flight requests, even if it was drained or removed. Zero for an unknown node. Use
     /// [`is_drained`](Self::is_drained) to decide whether it can be stopped.
     pub fn load(&self, node: NodeId) -> u64 {
-        let counter = find(&self.nodes, node).or_else(|| find(&self.left, node));
+        let counter = find(&self.nodes, node).or_else(|| find(&self.removed, node));
         counter.map_or(0, |counter| counter.load.count.load(Ordering::Acquire))
     }
 
@@ -287,7 +293,7 @@ impl Bounded {
     /// # }
     /// ```
     pub fn is_drained(&self, node: NodeId) -> bool {
-        find(&self.nodes, node).is_none() && find(&self.left, node).is_none_or(Counter::is_done)
+        find(&self.nodes, node).is_none() && find(&self.removed, node).is_none_or(Counter::is_idle)
     }
 
     /// The node's load limit at the current total. Zero for a non-member or a weight of 0.
@@ -335,7 +341,7 @@ impl Drop for HeldOwned {
 }
 
 /// The number of hashes to try before scanning the nodes in order. With 25% slack and even load, two or three suffice.
-const DRAWS: u32 = 16;
+const REHASHES_MAX: u32 = 16;
 
 const SALT: u64 = 0x9e37_79b9_7f4a_7c15;
 

@@ -1,3 +1,5 @@
+//! Picks distinct replicas by rehashing, for the placements that have no order of nodes.
+
 use std::collections::BTreeSet;
 
 use quorate_core::NodeId;
@@ -14,24 +16,24 @@ pub(crate) fn draw(
     pick: impl Fn(KeyHash) -> Option<NodeId>,
     rest: impl Iterator<Item = NodeId>,
 ) {
-    let mut met = BTreeSet::new();
-    let mut idle = 0u32;
-    let mut drawn = hash;
-    while met.len() < count && idle < IDLE_MAX {
-        let Some(node) = pick(drawn) else { return };
-        if met.insert(node) {
+    let mut seen = BTreeSet::new();
+    let mut repeats = 0u32;
+    let mut candidate = hash;
+    while seen.len() < count && repeats < REPEATS_MAX {
+        let Some(node) = pick(candidate) else { return };
+        if seen.insert(node) {
             owners.push(node);
-            idle = 0;
+            repeats = 0;
         } else {
-            idle += 1;
+            repeats += 1;
         }
-        drawn = KeyHash::new(mix(drawn.get().wrapping_add(STEP)));
+        candidate = KeyHash::new(mix(candidate.get().wrapping_add(STEP)));
     }
     for node in rest {
-        if met.len() >= count {
+        if seen.len() >= count {
             return;
         }
-        if met.insert(node) {
+        if seen.insert(node) {
             owners.push(node);
         }
     }
@@ -39,6 +41,6 @@ pub(crate) fn draw(
 
 /// The attempts without a new node before the rest are taken in order. It is fixed, so that it is independent of
 /// `count`.
-const IDLE_MAX: u32 = 32;
+const REPEATS_MAX: u32 = 32;
 
 const STEP: u64 = 0x9e37_79b9_7f4a_7c15;

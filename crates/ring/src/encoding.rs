@@ -1,3 +1,5 @@
+//! The framing that all encodings and digests share: a header, LEB128 numbers and a checksum.
+
 use quorate_core::internal::write_varint;
 use quorate_core::wire;
 use xxhash_rust::xxh3::xxh3_64;
@@ -65,10 +67,10 @@ impl<'a> Reader<'a> {
             return error(body.len(), "the checksum differs");
         }
         let mut input = wire::Reader::new(body);
-        let Ok([magic, is, version, low, high]) = input.array() else {
+        let Ok([magic, letter, version, low, high]) = input.array() else {
             return error(body.len(), "too short");
         };
-        if (magic, is) != (b'Q', kind as u8) {
+        if magic != b'Q' || letter != kind as u8 {
             return error(0, "not an encoding of this type");
         }
         if version != VERSION {

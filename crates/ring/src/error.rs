@@ -1,3 +1,5 @@
+//! The crate's error type.
+
 use quorate_core::{NodeId, Outcome};
 use thiserror::Error;
 

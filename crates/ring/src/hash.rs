@@ -1,3 +1,5 @@
+//! The hash functions of the placements. They are frozen: a change needs a new [`PlacementId`].
+
 use core::fmt;
 use core::str::FromStr;
 
@@ -130,8 +132,10 @@ impl FromStr for PlacementId {
     type Err = Error;
 
     fn from_str(name: &str) -> Result<Self, Error> {
-        let unknown = Error::Config { field: "placement", reason: "must be `quorate-ring/xxh3-64/1`" };
-        (name == Self::V1.name()).then_some(Self::V1).ok_or(unknown)
+        if name != Self::V1.name() {
+            return Err(Error::Config { field: "placement", reason: "must be `quorate-ring/xxh3-64/1`" });
+        }
+        Ok(Self::V1)
     }
 }
 

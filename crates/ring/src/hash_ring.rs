@@ -1,3 +1,5 @@
+//! A [`Ring`] whose nodes are the user's own values, identified by their names.
+
 use std::fmt::{self, Display};
 
 use quorate_core::NodeId;

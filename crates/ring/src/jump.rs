@@ -1,3 +1,5 @@
+//! Jump consistent hash, in integer arithmetic.
+
 use quorate_core::NodeId;
 
 use crate::encoding::{Kind, digest};
@@ -95,13 +97,13 @@ pub fn jump(mut key: u64, buckets: u32) -> u32 {
     while next < u64::from(buckets) {
         bucket = next;
         key = key.wrapping_mul(FACTOR).wrapping_add(1);
-        next = leap(bucket + 1, (key >> 33) + 1);
+        next = next_candidate(bucket + 1, (key >> 33) + 1);
     }
     bucket as u32
 }
 
 /// `floor(from * (2³¹ / divisor))` as doubles compute it, rounding twice. `from` and `divisor` are 1 to 2³².
-fn leap(from: u64, divisor: u64) -> u64 {
+fn next_candidate(from: u64, divisor: u64) -> u64 {
     let exact = from << 31;
     let floor = exact / divisor;
     let rest = exact % divisor;
@@ -109,12 +111,12 @@ fn leap(from: u64, divisor: u64) -> u64 {
     // change the integer part only if the fraction is that close to an integer. A larger result is beyond every bucket
     // either way.
     let margin = divisor >> 20;
-    if rest > margin && divisor - rest > margin { floor } else { leap_rounded(from, divisor) }
+    if rest > margin && divisor - rest > margin { floor } else { next_candidate_rounded(from, divisor) }
 }
 
-/// Like `leap`, but performs both roundings: to 53 bits, ties to even.
+/// Like `next_candidate`, but performs both roundings: to 53 bits, ties to even.
 #[cold]
-fn leap_rounded(from: u64, divisor: u64) -> u64 {
+fn next_candidate_rounded(from: u64, divisor: u64) -> u64 {
     // 2³¹ / divisor, scaled so that the quotient has at least 60 bits. The remainder becomes a sticky bit.
     let scaled = 1u128 << 95;
     let quotient = (scaled / u128::from(divisor)) << 1 | u128::from(scaled % u128::from(divisor) != 0);
@@ -172,8 +174,12 @@ mod tests {
             for from in [1, 2, 3, 7, 49, 97, divisor, divisor * 3, 1 << 20, (1 << 24) - 1] {
                 let double = (from as f64 * ((1u64 << 31) as f64 / divisor as f64)) as u64;
                 if from <= 1 << 24 && double < 1 << 32 {
-                    assert_eq!(leap(from, divisor), double, "{from} and {divisor}");
-                    assert_eq!(leap_rounded(from, divisor), double, "{from} and {divisor}, rounded");
+                    assert_eq!(next_candidate(from, divisor), double, "{from} and {divisor}");
+                    assert_eq!(
+                        next_candidate_rounded(from, divisor),
+                        double,
+                        "{from} and {divisor}, rounded"
+                    );
                 }
             }
         }

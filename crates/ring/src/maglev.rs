@@ -1,3 +1,5 @@
+//! Maglev hashing.
+
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
@@ -91,12 +93,12 @@ impl Maglev {
     pub fn owners_of_into(&self, hash: KeyHash, count: usize, owners: &mut Vec<NodeId>) {
         let start = below(hash.get(), self.table.len() as u32) as usize;
         let count = count.min(self.live.len());
-        let mut met = vec![false; self.live.len()];
+        let mut seen = vec![false; self.live.len()];
         let (before, from) = self.table.split_at(start.min(self.table.len()));
         let entries = from.iter().chain(before).map(|entry| usize::from(*entry));
         // With very unequal weights a node may have no entry: it comes last.
         let nodes = entries.chain(0..self.live.len());
-        let new = nodes.filter(|node| !std::mem::replace(&mut met[*node], true));
+        let new = nodes.filter(|node| !std::mem::replace(&mut seen[*node], true));
         owners.extend(new.take(count).map(|node| self.live[node].id));
     }
 
@@ -143,7 +145,8 @@ fn fill(size: u32, live: &[Node]) -> Vec<u16> {
         taken: u64,
     }
     let Some(heaviest) = live.iter().map(|node| u64::from(node.weight)).max() else { return Vec::new() };
-    let mut turns: Vec<Turn> = (live.iter())
+    let mut turns: Vec<Turn> = live
+        .iter()
         .map(|node| {
             let seed = node_seed(node.id);
             Turn { next: below(seed, size), skip: below(mix(seed), size - 1) + 1, taken: 0 }
@@ -157,7 +160,7 @@ fn fill(size: u32, live: &[Node]) -> Vec<u16> {
     let mut table = vec![FREE; size as usize];
     for _ in 0..size {
         let Some(mut first) = queue.peek_mut() else { break };
-        let node = first.0.1;
+        let Reverse((_, node)) = *first;
         let turn = &mut turns[node];
         while table[turn.next as usize] != FREE {
             turn.next = step(turn.next, turn.skip, size);

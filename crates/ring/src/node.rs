@@ -1,3 +1,5 @@
+//! Weighted nodes, and changes to a list of them.
+
 use quorate_core::NodeId;
 
 use crate::{Error, NODES_MAX};

@@ -1,3 +1,5 @@
+//! Rendezvous hashing, with a SIMD path for equal weights.
+
 use std::cmp::{Ordering, Reverse};
 
 use quorate_core::NodeId;
@@ -50,7 +52,7 @@ pub struct Rendezvous {
     /// The members with a non-zero weight, in ID order.
     live: Vec<Live>,
     chunks: Vec<Chunk>,
-    even: bool,
+    has_equal_weights: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -75,7 +77,7 @@ struct Chunk {
 
 /// The parts of a key's hash that determine the upper bits of a score.
 #[derive(Clone, Copy)]
-struct Parts {
+struct HashParts {
     add: u16,
     first: u16,
     second: u16,
@@ -94,8 +96,8 @@ impl Rendezvous {
     fn build(nodes: Vec<Node>) -> Self {
         let live: Vec<Live> = nodes.iter().filter_map(Live::of).collect();
         let chunks = live.chunks(CHUNK).map(Chunk::of).collect();
-        let even = live.windows(2).all(|pair| pair[0].weight == pair[1].weight);
-        Self { nodes, live, chunks, even }
+        let has_equal_weights = live.windows(2).all(|pair| pair[0].weight == pair[1].weight);
+        Self { nodes, live, chunks, has_equal_weights }
     }
 
     /// Returns the key's node, or `None` if no node has a positive weight.
@@ -107,15 +109,15 @@ impl Rendezvous {
     /// Like [`owner`](Self::owner), for a precomputed hash.
     #[inline]
     pub fn owner_of(&self, hash: KeyHash) -> Option<NodeId> {
-        if !self.even {
+        if !self.has_equal_weights {
             return self.best_weighted(hash);
         }
         let found = match self.chunks.as_slice() {
             [] => return None,
-            [only] => only.best(Parts::of(hash)),
+            [only] => only.best(HashParts::of(hash)),
             _ => return Some(self.best_of_chunks(hash)),
         };
-        let at = found.unwrap_or_else(|| self.settle(hash, 0));
+        let at = found.unwrap_or_else(|| self.break_tie(hash, 0));
         self.live.get(at).map(|live| live.id)
     }
 
@@ -169,20 +171,20 @@ impl Rendezvous {
 
     /// Breaks a tie in a chunk by comparing the full 64-bit scores.
     #[cold]
-    fn settle(&self, hash: KeyHash, from: usize) -> usize {
+    fn break_tie(&self, hash: KeyHash, from: usize) -> usize {
         let chunk = from..self.live.len().min(from + CHUNK);
         chunk.max_by_key(|at| (self.live[*at].score(hash), Reverse(*at))).unwrap_or(from)
     }
 
     /// The best node among several chunks.
     fn best_of_chunks(&self, hash: KeyHash) -> NodeId {
-        let parts = Parts::of(hash);
+        let parts = HashParts::of(hash);
         let best = (0..self.live.len())
             .step_by(CHUNK)
             .zip(&self.chunks)
             .map(|(from, chunk)| match chunk.best(parts) {
                 Some(at) => from + at,
-                None => self.settle(hash, from),
+                None => self.break_tie(hash, from),
             })
             .max_by_key(|at| (self.live[*at].score(hash), Reverse(*at)));
         self.live[best.unwrap_or_default()].id
@@ -235,7 +237,7 @@ impl Live {
 
     /// All 64 bits of the node's score.
     fn score(&self, hash: KeyHash) -> u64 {
-        let parts = Parts::of(hash);
+        let parts = HashParts::of(hash);
         let upper = upper_bits(parts, self.seed as u16, (self.seed >> 16) as u16) as u16 ^ 0x8000;
         u64::from(upper) << 48 | mix(hash.get() ^ self.seed) >> 16
     }
@@ -262,7 +264,7 @@ impl Scored {
     }
 }
 
-impl Parts {
+impl HashParts {
     #[inline]
     fn of(hash: KeyHash) -> Self {
         let hash = hash.get();
@@ -288,7 +290,7 @@ impl Chunk {
 
     /// The best node, or `None` on a tie.
     #[inline]
-    fn best(&self, parts: Parts) -> Option<usize> {
+    fn best(&self, parts: HashParts) -> Option<usize> {
         // Specialize for each number of vectors, so that the scores stay in registers or spill to fixed locations.
         match self.vectors {
             ..=1 => self.best_within::<1>(parts),
@@ -303,7 +305,7 @@ impl Chunk {
     }
 
     #[inline(always)]
-    fn best_within<const VECTORS: usize>(&self, parts: Parts) -> Option<usize> {
+    fn best_within<const VECTORS: usize>(&self, parts: HashParts) -> Option<usize> {
         let splat = |part: u16| i16x16::splat(part as i16);
         let add = splat(parts.add);
         let by_first = splat(parts.first);
@@ -320,14 +322,14 @@ impl Chunk {
             found |= u128::from(equal.move_mask() as u16) << (at * LANES);
         }
         let found = found & self.nodes;
-        let alone = found != 0 && found & (found - 1) == 0;
-        alone.then(|| found.trailing_zeros() as usize)
+        let is_unique = found != 0 && found & (found - 1) == 0;
+        is_unique.then(|| found.trailing_zeros() as usize)
     }
 }
 
 /// The upper bits of a score. They are signed, because baseline x86-64 has only signed SIMD comparisons.
 #[inline]
-fn upper_bits(parts: Parts, first: u16, second: u16) -> i16 {
+fn upper_bits(parts: HashParts, first: u16, second: u16) -> i16 {
     let product = (first ^ parts.add).wrapping_mul(parts.first);
     product.wrapping_add(second.wrapping_mul(parts.second)) as i16
 }

@@ -1,3 +1,5 @@
+//! Zone- and rack-aware replicas on a ring. `topology` has the selection rules.
+
 use quorate_core::NodeId;
 
 use crate::ring::replica_moves;

@@ -1,3 +1,8 @@
+//! The consistent hash ring.
+//!
+//! A virtual node, or *point*, is packed into a `u64`: 40 bits of position above the 24-bit *slot* of its node. `lines` stores the
+//! points, `build` creates a ring, `merge` updates one, and `walk` and `diff` read it in order.
+
 use std::sync::Arc;
 
 use quorate_core::NodeId;
@@ -304,7 +309,7 @@ impl Ring {
     /// Iterates over the virtual nodes in ring order, as the last hash of each range and its owner. Hashes after the
     /// last one belong to the first.
     pub fn points(&self) -> impl ExactSizeIterator<Item = (KeyHash, NodeId)> + '_ {
-        self.snapshot.lines.iter().map(|point| (KeyHash::new(point | SLOT), self.snapshot.id(point)))
+        self.snapshot.lines.iter().map(|point| (KeyHash::new(point | SLOT_MASK), self.snapshot.id(point)))
     }
 
     /// Each member's exact number of key hashes, in ID order. They sum to 2⁶⁴ unless the ring is empty. Linear in the
@@ -430,19 +435,19 @@ impl Snapshot {
     }
 
     pub(crate) fn id(&self, point: u64) -> NodeId {
-        self.ids.get((point & SLOT) as usize).copied().unwrap_or_default()
+        self.ids.get((point & SLOT_MASK) as usize).copied().unwrap_or_default()
     }
 
     fn shares(&self) -> Vec<(NodeId, u128)> {
         let mut by_slot = vec![0u128; self.ids.len()];
         let mut before = 0u128;
         for point in self.lines.iter() {
-            let end = u128::from(point | SLOT) + 1;
-            by_slot[(point & SLOT) as usize] += end - before;
+            let end = u128::from(point | SLOT_MASK) + 1;
+            by_slot[(point & SLOT_MASK) as usize] += end - before;
             before = end;
         }
         if let Some(first) = self.lines.iter().next() {
-            by_slot[(first & SLOT) as usize] += (1 << 64) - before;
+            by_slot[(first & SLOT_MASK) as usize] += (1 << 64) - before;
         }
         self.members.iter().map(|member| (member.node.id, by_slot[member.slot as usize])).collect()
     }
@@ -457,7 +462,7 @@ impl Snapshot {
 }
 
 /// The bits of a packed point that name the slot; the 40 above them are the position.
-pub(crate) const SLOT: u64 = (1 << 24) - 1;
+pub(crate) const SLOT_MASK: u64 = (1 << 24) - 1;
 
 #[cfg(test)]
 mod tests {

@@ -1,3 +1,5 @@
+//! A table of hash slots. `plan` balances its primaries, and `copies` the other replicas, within the zone limits of `spread`.
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::NodeId;
@@ -176,7 +178,9 @@ impl Slots {
         let numbers: BTreeMap<&str, u32> = names.into_iter().zip(0..).collect();
         let zones = named.iter().map(|(node, zone)| (*node, numbers[zone.as_ref()])).collect();
         let after = Self { zones, epoch: self.epoch.saturating_add(1), ..self.clone() };
-        self.nodes.iter().try_for_each(|node| after.zone(node.id).map(drop))?;
+        for node in &self.nodes {
+            after.zone(node.id)?;
+        }
         Ok(after)
     }
 
@@ -224,8 +228,8 @@ impl Slots {
     /// range.
     pub fn holders(&self, slot: u32) -> impl Iterator<Item = NodeId> + '_ {
         let slot = slot as usize;
-        let places = self.copies as usize - 1;
-        let others = self.replicas.get(slot * places..(slot + 1) * places).unwrap_or_default();
+        let per_slot = self.copies as usize - 1;
+        let others = self.replicas.get(slot * per_slot..(slot + 1) * per_slot).unwrap_or_default();
         self.owners
             .get(slot)
             .into_iter()
@@ -364,9 +368,9 @@ impl Slots {
         if !self.holders(step.slot).eq(step.before.iter().copied()) {
             return Err(Error::SlotElsewhere { slot: step.slot, holders: self.holders(step.slot).collect() });
         }
-        let twice = |at: usize| step.after[..at].contains(&step.after[at]);
+        let is_duplicate = |at: usize| step.after[..at].contains(&step.after[at]);
         let live = self.nodes.iter().filter(|node| node.weight > 0).take(self.copies as usize);
-        if step.after.len() != live.count() || (1..step.after.len()).any(twice) {
+        if step.after.len() != live.count() || (1..step.after.len()).any(is_duplicate) {
             return Err(Error::Config {
                 field: "after",
                 reason: "must list one distinct node per copy, or all nodes with a positive weight if fewer",
@@ -378,9 +382,9 @@ impl Slots {
         };
         let mut numbers = step.after.iter().map(number).collect::<Result<Vec<u32>, _>>()?;
         numbers.resize(self.copies as usize, VACANT);
-        let places = self.copies as usize - 1;
+        let per_slot = self.copies as usize - 1;
         self.owners[slot] = numbers[0];
-        self.replicas[slot * places..(slot + 1) * places].copy_from_slice(&numbers[1..]);
+        self.replicas[slot * per_slot..(slot + 1) * per_slot].copy_from_slice(&numbers[1..]);
         Ok(())
     }
 

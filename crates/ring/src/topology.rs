@@ -1,3 +1,5 @@
+//! Picks replicas from a ring walk, so that they spread over zones and racks.
+
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -55,9 +57,11 @@ struct Zone {
 /// A zone's part in one lookup: the first node of each rack, and then the nodes that were skipped.
 #[derive(Clone)]
 struct Quota {
+    /// The zone's rank in the result.
     order: usize,
-    firsts: Range<usize>,
-    passed: Range<usize>,
+    /// The rounds that are left for the first node of a rack, and for further nodes.
+    new_racks: Range<usize>,
+    repeated_racks: Range<usize>,
 }
 
 struct Picked {
@@ -130,12 +134,12 @@ impl Topology {
         // A full round takes a node from each zone that has one left. The last round takes from the zones reached
         // first.
         let (rounds, mut last) = rounds(&self.larger, count);
-        let mut met = 0;
+        let mut zones_reached = 0;
         let mut picked = self.pick(walk, count, |zone| {
             let more = usize::from(last > 0 && zone.nodes > rounds);
             last -= more;
-            met += 1;
-            (met, zone.nodes.min(rounds) + more)
+            zones_reached += 1;
+            (zones_reached, zone.nodes.min(rounds) + more)
         });
         picked.sort_unstable_by_key(|picked| (picked.round, picked.order));
         picked.into_iter().map(|picked| picked.node).collect()
@@ -179,12 +183,14 @@ impl Topology {
             let quota = quotas[place.zone as usize].get_or_insert_with(|| {
                 let zone = &self.zones[place.zone as usize];
                 let (order, quota) = quota(zone);
-                let firsts = quota.min(zone.racks);
-                Quota { order, firsts: 0..firsts, passed: firsts..quota }
+                let new_racks = quota.min(zone.racks);
+                Quota { order, new_racks: 0..new_racks, repeated_racks: new_racks..quota }
             });
             let first = !std::mem::replace(&mut racks[place.rack as usize], true);
-            let round = if first { quota.firsts.next() } else { quota.passed.next() };
-            picked.extend(round.map(|round| Picked { order: quota.order, round, node: place.node }));
+            let round = if first { quota.new_racks.next() } else { quota.repeated_racks.next() };
+            if let Some(round) = round {
+                picked.push(Picked { order: quota.order, round, node: place.node });
+            }
         }
         picked
     }
@@ -193,12 +199,15 @@ impl Topology {
 /// The number of full round-robin rounds for this many replicas, and the remainder. Entry `i` of the input is the
 /// number of zones with more than `i` nodes.
 pub(crate) fn rounds(larger: &[usize], mut count: usize) -> (usize, usize) {
-    let whole = larger.iter().take_while(|zones| {
-        let gives = **zones > 0 && **zones <= count;
-        count -= if gives { **zones } else { 0 };
-        gives
-    });
-    (whole.count(), count)
+    let mut full_rounds = 0;
+    for &zones in larger {
+        if zones == 0 || zones > count {
+            break;
+        }
+        count -= zones;
+        full_rounds += 1;
+    }
+    (full_rounds, count)
 }
 
 #[cfg(test)]

@@ -1,3 +1,5 @@
+//! Cassandra's Murmur3Partitioner and replication strategies.
+
 use std::collections::BTreeSet;
 
 use quorate_core::NodeId;
@@ -19,20 +21,20 @@ pub fn cassandra_token(key: &[u8]) -> i64 {
     let blocks = key.chunks_exact(16);
     let tail = blocks.remainder();
     for block in blocks {
-        h1 = (h1 ^ first(word(&block[..8]))).rotate_left(27).wrapping_add(h2);
+        h1 = (h1 ^ mix_k1(word(&block[..8]))).rotate_left(27).wrapping_add(h2);
         h1 = h1.wrapping_mul(5).wrapping_add(0x52dc_e729);
-        h2 = (h2 ^ second(word(&block[8..]))).rotate_left(31).wrapping_add(h1);
+        h2 = (h2 ^ mix_k2(word(&block[8..]))).rotate_left(31).wrapping_add(h1);
         h2 = h2.wrapping_mul(5).wrapping_add(0x3849_5ab5);
     }
     let (low, high) = tail.split_at(tail.len().min(8));
     // An empty half leaves the hash unchanged, because both mixes map 0 to 0.
-    h2 ^= second(signed(high));
-    h1 ^= first(signed(low));
+    h2 ^= mix_k2(signed(high));
+    h1 ^= mix_k1(signed(low));
     h1 ^= key.len() as u64;
     h2 ^= key.len() as u64;
     h1 = h1.wrapping_add(h2);
     h2 = h2.wrapping_add(h1);
-    let token = finish(h1).wrapping_add(finish(h2)) as i64;
+    let token = fmix64(h1).wrapping_add(fmix64(h2)) as i64;
     if token == i64::MIN { i64::MAX } else { token }
 }
 
@@ -48,15 +50,15 @@ fn signed(bytes: &[u8]) -> u64 {
         .fold(0, |word, (byte, shift)| word ^ (i64::from(*byte as i8) << shift) as u64)
 }
 
-fn first(word: u64) -> u64 {
+fn mix_k1(word: u64) -> u64 {
     word.wrapping_mul(C1).rotate_left(31).wrapping_mul(C2)
 }
 
-fn second(word: u64) -> u64 {
+fn mix_k2(word: u64) -> u64 {
     word.wrapping_mul(C2).rotate_left(33).wrapping_mul(C1)
 }
 
-fn finish(word: u64) -> u64 {
+fn fmix64(word: u64) -> u64 {
     let word = (word ^ word >> 33).wrapping_mul(0xff51_afd7_ed55_8ccd);
     let word = (word ^ word >> 33).wrapping_mul(0xc4ce_b9fe_1a85_ec53);
     word ^ word >> 33

@@ -1,3 +1,5 @@
+//! Envoy's `ring_hash` and `maglev` load balancers.
+
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
@@ -181,10 +183,10 @@ impl Placement for EnvoyMaglev {
     /// Envoy has no replicas. This returns the owner, then the nodes of the following table entries.
     fn owners_into(&self, key: &[u8], count: usize, owners: &mut Vec<NodeId>) {
         let Some(entry) = self.entry(xxh64(key, 0)) else { return };
-        let mut met = vec![false; self.ids.len()];
+        let mut seen = vec![false; self.ids.len()];
         let (before, from) = self.table.split_at(entry);
         let walk = from.iter().chain(before).map(|node| *node as usize).chain(0..self.ids.len());
-        let new = walk.filter(|node| !std::mem::replace(&mut met[*node], true));
+        let new = walk.filter(|node| !std::mem::replace(&mut seen[*node], true));
         owners.extend(new.take(count.min(self.ids.len())).map(|node| self.ids[node]));
     }
 
@@ -203,7 +205,8 @@ struct Entry {
 
 fn fill(size: u64, list: &[(String, Server)]) -> Vec<u32> {
     let total: f64 = list.iter().map(|(_, server)| f64::from(server.weight)).sum();
-    let mut entries: Vec<Entry> = (list.iter())
+    let mut entries: Vec<Entry> = list
+        .iter()
         .map(|(address, server)| Entry {
             next: xxh64(address.as_bytes(), 0) % size,
             skip: xxh64(address.as_bytes(), 1) % (size - 1) + 1,

@@ -1,3 +1,5 @@
+//! Guava's variant of the jump consistent hash.
+
 use crate::jump::{FACTOR, round_to_53};
 
 /// Returns the bucket in `0..buckets` that Guava's `Hashing.consistentHash` picks, or 0 if `buckets` is 0.
@@ -10,7 +12,7 @@ pub fn guava_jump(hash: u64, buckets: u32) -> u32 {
     loop {
         state = state.wrapping_mul(FACTOR).wrapping_add(1);
         let draw = state >> 33;
-        let next = leap(candidate + 1, draw + 1);
+        let next = next_candidate(candidate + 1, draw + 1);
         // For the highest draw Guava's next candidate is negative.
         if draw == i32::MAX as u64 || next >= u64::from(buckets.min(i32::MAX as u32)) {
             return candidate as u32;
@@ -20,7 +22,7 @@ pub fn guava_jump(hash: u64, buckets: u32) -> u32 {
 }
 
 /// `(int) (from / (divisor / 2³¹))` as doubles compute it: the inner division is exact, the outer one rounds.
-fn leap(from: u64, divisor: u64) -> u64 {
+fn next_candidate(from: u64, divisor: u64) -> u64 {
     let exact = from << 31;
     let floor = exact / divisor;
     let rest = exact % divisor;

@@ -1,3 +1,5 @@
+//! The ketama rings of libketama and libmemcached.
+
 use super::md5::md5;
 use super::points::{Points, placement};
 use super::{Server, check_points, servers, total};

@@ -1,3 +1,5 @@
+//! The consistent hash of nginx and pingora.
+
 use super::points::{Points, placement};
 use super::{Server, check_points, servers, total};
 use crate::Error;

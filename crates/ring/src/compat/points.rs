@@ -1,3 +1,5 @@
+//! The sorted list of virtual nodes that the compatible rings share.
+
 use quorate_core::NodeId;
 
 /// Sorted points, searched as in the original implementations, and the key hash.
@@ -16,8 +18,11 @@ impl<T: Ord + Copy> Points<T> {
         points.sort_unstable();
         points.dedup_by_key(|(point, _)| *point);
         points.shrink_to_fit();
-        let mut has = vec![false; ids.len()];
-        let live = points.iter().filter(|(_, at)| !std::mem::replace(&mut has[*at as usize], true)).count();
+        let mut has_points = vec![false; ids.len()];
+        for (_, node) in &points {
+            has_points[*node as usize] = true;
+        }
+        let live = has_points.iter().filter(|has| **has).count();
         Self { points, ids, live, hash }
     }
 
@@ -41,9 +46,9 @@ impl<T: Ord + Copy> Points<T> {
     pub(super) fn walk(&self, hash: T) -> impl Iterator<Item = usize> + '_ {
         let at = self.points.partition_point(|(point, _)| *point < hash);
         let (before, from) = self.points.split_at(at);
-        let mut met = vec![false; self.ids.len()];
+        let mut seen = vec![false; self.ids.len()];
         let walk = from.iter().chain(before).map(|(_, node)| *node as usize);
-        let new = walk.filter(move |node| !std::mem::replace(&mut met[*node], true));
+        let new = walk.filter(move |node| !std::mem::replace(&mut seen[*node], true));
         new.take(self.live)
     }
 

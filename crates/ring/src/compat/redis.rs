@@ -1,3 +1,5 @@
+//! Redis Cluster's hash slots.
+
 use std::ops::RangeInclusive;
 
 use quorate_core::NodeId;
@@ -49,10 +51,10 @@ impl RedisCluster {
             }
             nodes.push(node);
             for slot in range {
-                let place = owners.get_mut(usize::from(slot));
-                let place =
-                    place.ok_or(Error::Config { field: "ranges", reason: "must not exceed slot 16,383" })?;
-                if place.replace(node).is_some() {
+                let entry = owners.get_mut(usize::from(slot));
+                let entry =
+                    entry.ok_or(Error::Config { field: "ranges", reason: "must not exceed slot 16,383" })?;
+                if entry.replace(node).is_some() {
                     return Err(Error::Config { field: "ranges", reason: "must not overlap" });
                 }
             }

@@ -1,7 +1,9 @@
+//! Builds a ring from a list of nodes.
+
 use quorate_core::{Checkable, InvalidConfig, NodeId};
 
 use super::lines::Lines;
-use super::{Member, RingConfig, SLOT, Snapshot};
+use super::{Member, RingConfig, SLOT_MASK, Snapshot};
 use crate::hash::point_hash;
 use crate::{Error, Node, POINTS_MAX};
 
@@ -13,9 +15,10 @@ impl Snapshot {
             nodes.into_iter().zip(0..).map(|(node, slot)| Member { node, slot }).collect();
         let ids: Vec<NodeId> = members.iter().map(|member| member.node.id).collect();
         // Slots are in ID order, so colliding points are too.
-        let runs = (members.iter())
-            .map(|member| points_of(member.node.id, member.slot, 0..points_number(config, member.node)));
-        let lines = Lines::deal(count, ids.len(), runs);
+        let runs = members
+            .iter()
+            .map(|member| points_of(member.node.id, member.slot, 0..point_count(config, member.node)));
+        let lines = Lines::build(count, ids.len(), runs);
         let live = members.iter().filter(|member| member.node.weight > 0).count();
         Ok(Self { config, members, ids, free: Vec::new(), lines, live })
     }
@@ -34,7 +37,7 @@ impl Checkable for RingConfig {
 }
 
 /// How many points the node has.
-pub(super) fn points_number(config: RingConfig, node: Node) -> u32 {
+pub(super) fn point_count(config: RingConfig, node: Node) -> u32 {
     node.weight.saturating_mul(config.points_per_weight)
 }
 
@@ -59,7 +62,7 @@ pub(super) fn points_of(
     slot: u32,
     numbers: std::ops::Range<u32>,
 ) -> impl Iterator<Item = u64> + Clone {
-    numbers.map(move |number| (point_hash(id, number) & !SLOT) | u64::from(slot))
+    numbers.map(move |number| (point_hash(id, number) & !SLOT_MASK) | u64::from(slot))
 }
 
 const POINTS_PER_WEIGHT_MAX: u32 = 65_536;

@@ -1,3 +1,5 @@
+//! The encoding of a ring, and the delta-coded lists of IDs that the other encodings share.
+
 use quorate_core::NodeId;
 
 use super::build::count_points;
@@ -58,16 +60,16 @@ impl Writer {
 impl Reader<'_> {
     /// Reads nodes with strictly ascending IDs.
     pub(crate) fn nodes(&mut self) -> Result<Vec<Node>, Error> {
-        self.rising(2, |reader, id| Ok(Node { id, weight: reader.number_u32()? }))
+        self.ascending(2, |reader, id| Ok(Node { id, weight: reader.number_u32()? }))
     }
 
     /// Reads strictly ascending IDs.
     pub(crate) fn ids(&mut self) -> Result<Vec<NodeId>, Error> {
-        self.rising(1, |_, id| Ok(id))
+        self.ascending(1, |_, id| Ok(id))
     }
 
     /// Reads items of a minimum size, each starting with a delta-encoded ID.
-    pub(crate) fn rising<T>(
+    pub(crate) fn ascending<T>(
         &mut self,
         bytes: usize,
         mut item: impl FnMut(&mut Self, NodeId) -> Result<T, Error>,
@@ -89,5 +91,5 @@ impl Reader<'_> {
     }
 }
 
-/// The placement code must fit in its two bytes of the header.
+/// No placement has the code zero.
 const _: () = assert!(PlacementId::V1.code() > 0);

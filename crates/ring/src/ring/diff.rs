@@ -1,6 +1,8 @@
+//! Finds the hash ranges whose owners differ between two rings.
+
 use quorate_core::NodeId;
 
-use super::{Ring, SLOT};
+use super::{Ring, SLOT_MASK};
 use crate::KeyHash;
 
 mod codec;
@@ -181,14 +183,14 @@ fn ranges(before: &Ring, after: &Ring, mut visit: impl FnMut(KeyHash, KeyHash)) 
     let mut new = after.snapshot.lines.iter().peekable();
     let mut start = 0;
     loop {
-        let next = |point: Option<&u64>| point.map_or(u64::MAX, |point| point | SLOT);
+        let next = |point: Option<&u64>| point.map_or(u64::MAX, |point| point | SLOT_MASK);
         let end = next(old.peek()).min(next(new.peek()));
         visit(KeyHash::new(start), KeyHash::new(end));
         let Some(following) = end.checked_add(1) else { return };
         start = following;
         // Several points may lie at one position.
-        while old.next_if(|point| point | SLOT == end).is_some() {}
-        while new.next_if(|point| point | SLOT == end).is_some() {}
+        while old.next_if(|point| point | SLOT_MASK == end).is_some() {}
+        while new.next_if(|point| point | SLOT_MASK == end).is_some() {}
     }
 }
 

@@ -1,15 +1,20 @@
+//! The ring's table of points, laid out so that a lookup reads one cache line. The design page shows the layout.
+//!
+//! A *line* is a bucket for one range of positions, and a *lane* is one of its 16 entries. `grid` maps a position to its line, `build`
+//! fills a new table with the sorting `network`, and `edit` changes a copy.
+
 use wide::{CmpGt, i8x16, i16x16};
 
-use super::SLOT;
+use super::SLOT_MASK;
 
-mod deal;
+mod build;
 mod edit;
 mod grid;
 mod network;
 #[cfg(test)]
 mod tests;
 
-pub(super) use edit::{Act, Edit};
+pub(super) use edit::{Edit, EditKind};
 use grid::Grid;
 
 /// A ring's virtual nodes (points), bucketed into lines that each cover an equal range of positions.
@@ -20,14 +25,14 @@ pub(crate) struct Lines {
     grid: Grid,
     /// The first halves of [`BLOCK`] lines, their second halves, the first halves of the next ones, and so on.
     halves: Vec<Half>,
-    /// The number of points in each line's lanes, or [`MORE`] if the line has spilled.
+    /// The number of points in each line's lanes, or [`SPILLED`] if the line has spilled.
     counts: Vec<u8>,
     /// The points that did not fit in their lines, sorted by line and position.
     spilled: Vec<(u32, Entry)>,
     /// How many points there are.
     points: usize,
     /// Whether some slots need more than the 16 bits that first halves have.
-    far: bool,
+    has_wide_slots: bool,
 }
 
 /// A point within its line: 40 bits of position above 24 bits of slot. It is biased to a signed number, because
@@ -48,21 +53,21 @@ struct Half {
 
 /// A point's location. Lanes from [`LANES`] on index the spilled points.
 #[derive(Clone, Copy)]
-pub(super) struct Place {
+pub(super) struct Cursor {
     line: usize,
     lane: usize,
 }
 
 impl Lines {
     /// The lines of an empty ring.
-    pub(super) fn none() -> Self {
+    pub(super) fn empty() -> Self {
         Self {
             grid: Grid::new(0),
             halves: Vec::new(),
             counts: Vec::new(),
             spilled: Vec::new(),
             points: 0,
-            far: false,
+            has_wide_slots: false,
         }
     }
 
@@ -74,57 +79,57 @@ impl Lines {
     /// ring is empty, if 16 bits do not decide, past the last lane, or if the ring has over 65,536 slots.
     #[inline]
     pub(super) fn slot(&self, hash: u64) -> Option<u16> {
-        let (line, entry) = self.grid.place(hash);
+        let (line, entry) = self.grid.locate(hash);
         let half = self.halves.get(Grid::first_half(line))?;
         let key = (entry >> 48) as i16;
         let before = half.before(key);
         let undecided = *half.keys.get(before)? == key;
-        if undecided | self.far { None } else { half.slots.get(before).copied() }
+        if undecided | self.has_wide_slots { None } else { half.slots.get(before).copied() }
     }
 
     /// The location of the first point at or after the hash, unless the ring is empty.
-    pub(super) fn seek(&self, hash: u64) -> Place {
-        let (line, entry) = self.grid.place(hash);
+    pub(super) fn seek(&self, hash: u64) -> Cursor {
+        let (line, entry) = self.grid.locate(hash);
         let lanes = self.lanes(line);
         let mut lane = (0..lanes).take_while(|lane| self.entry(line, *lane) < entry).count();
         if lane == LANES {
             lane += self.spilled(line).partition_point(|(_, spilled)| *spilled < entry);
         }
-        self.settle(Place { line, lane })
+        self.first_occupied(Cursor { line, lane })
     }
 
     /// The next location, wrapping around.
-    pub(super) fn next(&self, place: Place) -> Place {
-        self.settle(Place { line: place.line, lane: place.lane + 1 })
+    pub(super) fn next(&self, cursor: Cursor) -> Cursor {
+        self.first_occupied(Cursor { line: cursor.line, lane: cursor.lane + 1 })
     }
 
     /// The first location from this one on that has a point. The ring must not be empty.
-    fn settle(&self, mut place: Place) -> Place {
+    fn first_occupied(&self, mut cursor: Cursor) -> Cursor {
         debug_assert!(self.points > 0, "there is a point to be found");
         loop {
-            let lanes = self.lanes(place.line);
-            if place.lane < lanes || place.lane - lanes < self.spilled(place.line).len() {
-                return place;
+            let lanes = self.lanes(cursor.line);
+            if cursor.lane < lanes || cursor.lane - lanes < self.spilled(cursor.line).len() {
+                return cursor;
             }
-            place = Place { line: self.next_line(place.line), lane: 0 };
+            cursor = Cursor { line: self.next_line(cursor.line), lane: 0 };
         }
     }
 
-    /// The slot of the point there.
-    pub(super) fn slot_at(&self, place: Place) -> usize {
-        match self.halves[Grid::first_half(place.line)].slots.get(place.lane) {
-            Some(slot) if !self.far => usize::from(*slot),
-            _ => (self.entry_at(place) as u64 & SLOT) as usize,
+    /// The slot of the point at `cursor`.
+    pub(super) fn slot_at(&self, cursor: Cursor) -> usize {
+        match self.halves[Grid::first_half(cursor.line)].slots.get(cursor.lane) {
+            Some(slot) if !self.has_wide_slots => usize::from(*slot),
+            _ => (self.entry_at(cursor) as u64 & SLOT_MASK) as usize,
         }
     }
 
     /// All points in order, packed.
     pub(super) fn iter(&self) -> impl ExactSizeIterator<Item = u64> + '_ {
-        let mut place = Place { line: 0, lane: 0 };
+        let mut cursor = Cursor { line: 0, lane: 0 };
         (0..self.points).map(move |_| {
-            place = self.settle(place);
-            let point = self.grid.point(place.line, self.entry_at(place));
-            place.lane += 1;
+            cursor = self.first_occupied(cursor);
+            let point = self.grid.point(cursor.line, self.entry_at(cursor));
+            cursor.lane += 1;
             point
         })
     }
@@ -136,11 +141,11 @@ impl Lines {
             + self.spilled.capacity() * size_of::<(u32, Entry)>()
     }
 
-    fn entry_at(&self, place: Place) -> Entry {
-        if place.lane < LANES {
-            return self.entry(place.line, place.lane);
+    fn entry_at(&self, cursor: Cursor) -> Entry {
+        if cursor.lane < LANES {
+            return self.entry(cursor.line, cursor.lane);
         }
-        self.spilled(place.line).get(place.lane - LANES).map_or(0, |(_, entry)| *entry)
+        self.spilled(cursor.line).get(cursor.lane - LANES).map_or(0, |(_, entry)| *entry)
     }
 
     fn entry(&self, line: usize, lane: usize) -> Entry {
@@ -159,7 +164,7 @@ impl Lines {
 
     /// The points of the line that have no lane.
     fn spilled(&self, line: usize) -> &[(u32, Entry)] {
-        if self.counts[line] < MORE {
+        if self.counts[line] < SPILLED {
             return &[];
         }
         let from = self.spilled.partition_point(|(of, _)| (*of as usize) < line);
@@ -200,12 +205,12 @@ fn write(first: &mut Half, second: &mut Half, lane: usize, entry: Entry) {
 
 /// The number of lines for this many points: as many as the memory target allows. At 8.5 points per sixteen lanes, one
 /// line in a hundred spills. A few lines are subtracted for the fixed overhead of small rings.
-fn number(points: usize) -> usize {
+fn line_count(points: usize) -> usize {
     ((points * 2).saturating_sub(96) / 17).max(points.div_ceil(12))
 }
 
 /// The number of slots that the 16 bits in a first half can address.
-pub(super) const NEAR_MAX: usize = 1 << 16;
+pub(super) const NARROW_SLOTS_MAX: usize = 1 << 16;
 
 const LANES: usize = 16;
 
@@ -213,7 +218,7 @@ const LANES: usize = 16;
 const BLOCK: usize = 64;
 
 /// The count that marks a line with spilled points.
-const MORE: u8 = LANES as u8 + 1;
+const SPILLED: u8 = LANES as u8 + 1;
 
 /// The entry in an empty lane.
 const BLANK: Entry = (i16::MAX as Entry) << 48;

@@ -1,19 +1,21 @@
+//! Walks the ring from a hash, and yields each node once.
+
 use quorate_core::NodeId;
 
 use super::Snapshot;
-use super::lines::Place;
+use super::lines::Cursor;
 use crate::KeyHash;
 
 /// An iterator over distinct nodes in ring order. See [`Ring::walk`](crate::Ring::walk).
 pub struct Walk<'a> {
     snapshot: &'a Snapshot,
     /// The next point, or `None` in an empty ring.
-    at: Option<Place>,
+    at: Option<Cursor>,
     /// The points left before the walk has covered the ring.
     points: usize,
     /// The nodes not yet visited.
     nodes: usize,
-    met: Visited,
+    visited: Visited,
 }
 
 /// The visited slots. They start as a short list, because most walks end after a few nodes.
@@ -26,7 +28,13 @@ impl<'a> Walk<'a> {
     pub(super) fn new(snapshot: &'a Snapshot, hash: KeyHash) -> Self {
         let points = snapshot.lines.len();
         let at = (points > 0).then(|| snapshot.lines.seek(hash.get()));
-        Self { snapshot, at, points, nodes: snapshot.live, met: Visited::Few { slots: [0; FEW], count: 0 } }
+        Self {
+            snapshot,
+            at,
+            points,
+            nodes: snapshot.live,
+            visited: Visited::Few { slots: [0; FEW], count: 0 },
+        }
     }
 
     /// The slots of the remaining nodes.
@@ -41,7 +49,7 @@ impl<'a> Walk<'a> {
             let slot = lines.slot_at(at);
             self.points -= 1;
             self.at = Some(lines.next(at));
-            if self.met.insert(slot as u32, self.snapshot.ids.len()) {
+            if self.visited.insert(slot as u32, self.snapshot.ids.len()) {
                 self.nodes -= 1;
                 return Some(slot);
             }
@@ -80,8 +88,8 @@ impl Visited {
                     return true;
                 }
                 let mut bits = vec![0u64; slots_max.div_ceil(64)];
-                for met in slots.iter().chain([&slot]) {
-                    bits[*met as usize / 64] |= 1 << (met % 64);
+                for visited in slots.iter().chain([&slot]) {
+                    bits[*visited as usize / 64] |= 1 << (visited % 64);
                 }
                 *self = Self::Many(bits);
                 true

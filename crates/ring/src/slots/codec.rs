@@ -1,3 +1,5 @@
+//! The encoding of a slot table.
+
 use std::collections::BTreeSet;
 
 use quorate_core::NodeId;
@@ -18,7 +20,9 @@ pub(super) fn encode(slots: &Slots) -> Vec<u8> {
         writer.number(run.len() as u64);
         writer.number(run.first().map_or(0, |owner| from_one(*owner)));
     }
-    slots.replicas.iter().for_each(|holder| writer.number(from_one(*holder)));
+    for holder in &slots.replicas {
+        writer.number(from_one(*holder));
+    }
     if !slots.zones.is_empty() {
         writer.numbered(slots.zones.iter().copied());
     }
@@ -41,18 +45,19 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Slots, Error> {
     }
     let owners = owners(&mut reader, count as usize, ids.len())?;
     let mut replicas = Vec::new();
-    for owner in owners.iter().filter(|_| copies > 1) {
+    for owner in &owners {
         let from = replicas.len();
         for _ in 1..copies {
             let holder = number(&mut reader, ids.len())?;
             let before = *replicas[from..].last().unwrap_or(owner);
-            let twice = *owner == holder || replicas[from..].contains(&holder);
-            if holder != VACANT && (twice || before == VACANT) {
+            let is_duplicate = *owner == holder || replicas[from..].contains(&holder);
+            if holder != VACANT && (is_duplicate || before == VACANT) {
                 return Err(reader.error("a slot's replica list has a duplicate or a gap"));
             }
             replicas.push(holder);
         }
     }
+    // A table without zones ends here.
     let zones = if reader.finish().is_ok() { Vec::new() } else { zones(&mut reader)? };
     reader.finish()?;
     let mut slots = Slots { nodes, ids, owners, replicas, copies, zones, live: 0, epoch };
@@ -68,7 +73,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Slots, Error> {
 
 /// Reads the nodes' zones, which must be numbered densely from 0.
 fn zones(reader: &mut Reader<'_>) -> Result<Vec<(NodeId, u32)>, Error> {
-    let zones = reader.rising(2, |reader, id| Ok((id, reader.number_u32()?)))?;
+    let zones = reader.ascending(2, |reader, id| Ok((id, reader.number_u32()?)))?;
     let numbers: BTreeSet<u32> = zones.iter().map(|(_, zone)| *zone).collect();
     if zones.is_empty() || !numbers.into_iter().zip(0..).all(|(zone, at)| zone == at) {
         return Err(reader.error("zone numbers are not consecutive from 0"));

@@ -1,3 +1,5 @@
+//! Plans the moves between two memberships, and balances the primaries.
+
 use std::cmp::Reverse;
 
 use quorate_core::NodeId;
@@ -57,13 +59,13 @@ impl SlotPlan {
     /// Plans the change from a table to these nodes, which are in ID order.
     pub(super) fn new(table: &Slots, nodes: Vec<Node>) -> Result<Self, Error> {
         let zones = nodes.iter().map(|node| table.zone(node.id)).collect::<Result<Vec<_>, _>>()?;
-        let now = Holders::of(table, &nodes);
-        let owners = level(&nodes, &now);
-        let (places, others) = copies::level(&nodes, zones, &now, &owners, table.copies as usize);
+        let current = Holders::of(table, &nodes);
+        let owners = balance_primaries(&nodes, &current);
+        let (per_slot, others) = copies::balance(&nodes, zones, &current, &owners, table.copies as usize);
         let mut moves = Vec::new();
-        let mut after = Vec::with_capacity(places + 1);
+        let mut after = Vec::with_capacity(per_slot + 1);
         for (at, owner) in owners.iter().enumerate() {
-            let holders = std::iter::once(owner).chain(&others[at * places..(at + 1) * places]);
+            let holders = std::iter::once(owner).chain(&others[at * per_slot..(at + 1) * per_slot]);
             after.clear();
             after.extend(holders.filter_map(|holder| nodes.get(*holder as usize)).map(|node| node.id));
             let slot = at as u32;
@@ -80,7 +82,7 @@ pub(super) struct Holders {
     pub(super) owners: Vec<u32>,
     /// The non-primary replicas, with a fixed number of positions per slot.
     pub(super) others: Vec<u32>,
-    pub(super) places: usize,
+    pub(super) per_slot: usize,
 }
 
 impl Holders {
@@ -94,30 +96,31 @@ impl Holders {
         Self {
             owners: numbered(&table.owners),
             others: numbered(&table.replicas),
-            places: table.copies as usize - 1,
+            per_slot: table.copies as usize - 1,
         }
     }
 
     /// The slot's non-primary replicas.
     pub(super) fn others(&self, slot: usize) -> impl Iterator<Item = u32> + '_ {
-        let others = &self.others[slot * self.places..(slot + 1) * self.places];
+        let others = &self.others[slot * self.per_slot..(slot + 1) * self.per_slot];
         others.iter().copied().filter(|holder| *holder != VACANT)
     }
 }
 
 /// Balances the primaries with the fewest changes. Promotes an existing replica that is below its target where
 /// possible. Other slots move lowest first, to nodes in ID order.
-fn level(nodes: &[Node], now: &Holders) -> Vec<u32> {
-    let mut owners = now.owners.clone();
+fn balance_primaries(nodes: &[Node], current: &Holders) -> Vec<u32> {
+    let mut owners = current.owners.clone();
     let mut held = vec![0u32; nodes.len()];
     for owner in owners.iter().filter(|owner| **owner != VACANT) {
         held[*owner as usize] += 1;
     }
     let weights: Vec<u64> = nodes.iter().map(|node| u64::from(node.weight)).collect();
     let targets = targets(&weights, &held, owners.len() as u64, &vec![owners.len() as u32; nodes.len()]);
-    let mut surplus = less(&held, &targets);
-    let mut short = less(&targets, &held);
-    let mut leaves = |owner: u32| match surplus.get_mut(owner as usize) {
+    let mut surplus = difference(&held, &targets);
+    let mut deficit = difference(&targets, &held);
+    // Whether a slot may leave its owner: it has none, or the owner has a surplus, which this then reduces.
+    let mut try_release = |owner: u32| match surplus.get_mut(owner as usize) {
         None => true,
         Some(0) => false,
         Some(surplus) => {
@@ -126,23 +129,26 @@ fn level(nodes: &[Node], now: &Holders) -> Vec<u32> {
         }
     };
     for (slot, owner) in owners.iter_mut().enumerate() {
-        let heir = now.others(slot).find(|holder| short[*holder as usize] > 0);
-        if let Some(heir) = heir.filter(|_| leaves(*owner)) {
-            short[heir as usize] -= 1;
-            *owner = heir;
+        let Some(successor) = current.others(slot).find(|holder| deficit[*holder as usize] > 0) else {
+            continue;
+        };
+        if try_release(*owner) {
+            deficit[successor as usize] -= 1;
+            *owner = successor;
         }
     }
-    let mut heirs = (0u32..).zip(&short).flat_map(|(node, short)| std::iter::repeat_n(node, *short as usize));
+    let mut successors =
+        (0u32..).zip(&deficit).flat_map(|(node, deficit)| std::iter::repeat_n(node, *deficit as usize));
     for owner in &mut owners {
-        if leaves(*owner) {
-            *owner = heirs.next().unwrap_or(VACANT);
+        if try_release(*owner) {
+            *owner = successors.next().unwrap_or(VACANT);
         }
     }
     owners
 }
 
 /// The element-wise saturating difference.
-pub(super) fn less(from: &[u32], take: &[u32]) -> Vec<u32> {
+pub(super) fn difference(from: &[u32], take: &[u32]) -> Vec<u32> {
     from.iter().zip(take).map(|(from, take)| from.saturating_sub(*take)).collect()
 }
 
@@ -152,6 +158,7 @@ pub(super) fn targets(weights: &[u64], held: &[u32], mut total: u64, room: &[u32
     let mut targets = vec![0u32; weights.len()];
     let mut open: Vec<usize> = (0..weights.len()).filter(|at| weights[*at] > 0).collect();
     let share = |at: usize, total: u64| u128::from(weights[at]) * u128::from(total);
+    // Cap each share that exceeds its room. That raises the other shares, so repeat until all fit.
     let sum = loop {
         let sum: u128 = open.iter().map(|at| u128::from(weights[*at])).sum();
         let all = total;

@@ -1,3 +1,5 @@
+//! The limits that zones put on a slot's replicas, and the nodes' target shares within those limits.
+
 use super::plan::targets;
 use crate::Node;
 use crate::topology::rounds;
@@ -7,7 +9,9 @@ use crate::topology::rounds;
 pub(super) struct Spread {
     /// The zone of each node.
     zones: Vec<usize>,
+    /// The number of full rounds.
     rounds: usize,
+    /// The number of copies in the partial round.
     last: usize,
     /// The nodes with a weight in each zone.
     live: Vec<Vec<usize>>,
@@ -47,14 +51,14 @@ impl Spread {
         has < self.rounds || (has == self.rounds && last() < self.last * (self.rounds + 1))
     }
 
-    /// Apportions each slot's `places` non-primary replicas by weight: first to zones, then to the nodes in each.
+    /// Apportions each slot's `per_slot` non-primary replicas by weight: first to zones, then to the nodes in each.
     pub(super) fn shares(
         &self,
         nodes: &[Node],
         held: &[u32],
         owned: &[u32],
         slots: u32,
-        places: usize,
+        per_slot: usize,
     ) -> Shares {
         let sum = |of: &[u32]| -> Vec<u32> {
             self.live.iter().map(|zone| zone.iter().map(|at| of[*at]).sum()).collect()
@@ -70,7 +74,7 @@ impl Spread {
         let weights =
             |zone: &Vec<usize>| zone.iter().map(|at| u64::from(nodes[*at].weight)).collect::<Vec<_>>();
         let mut open: Vec<u64> = self.live.iter().map(|zone| weights(zone).iter().sum()).collect();
-        let mut left = u64::from(slots) * places as u64;
+        let mut left = u64::from(slots) * per_slot as u64;
         let mut zones = vec![0; open.len()];
         // A zone whose weighted share is below its minimum gets the minimum, and the others share the rest.
         loop {
@@ -78,11 +82,14 @@ impl Spread {
             let small = (0..open.len()).filter(|zone| open[*zone] > 0 && shares[*zone] < floor[*zone]);
             let small: Vec<usize> = small.collect();
             if small.is_empty() {
-                (0..open.len()).filter(|zone| open[*zone] > 0).for_each(|zone| zones[zone] = shares[zone]);
+                for zone in (0..open.len()).filter(|zone| open[*zone] > 0) {
+                    zones[zone] = shares[zone];
+                }
                 break;
             }
             for zone in small {
-                (zones[zone], open[zone]) = (floor[zone], 0);
+                zones[zone] = floor[zone];
+                open[zone] = 0;
                 left -= u64::from(floor[zone]);
             }
         }
@@ -93,7 +100,8 @@ impl Spread {
             let rooms: Vec<u32> = of(owned).into_iter().map(|owned| slots - owned).collect();
             let own = targets(&weights(members), &of(held), u64::from(zones[zone]), &rooms);
             for ((at, target), most) in members.iter().zip(own).zip(rooms) {
-                (all[*at], everywhere[*at]) = (target, target == most);
+                all[*at] = target;
+                everywhere[*at] = target == most;
             }
         }
         let full = zones.iter().zip(&room).map(|(share, room)| share == room).collect();

@@ -1,8 +1,10 @@
+//! The encoding of a [`Diff`].
+
 use std::collections::BTreeSet;
 
 use quorate_core::NodeId;
 
-use super::{Diff, Moved, SLOT};
+use super::{Diff, Moved, SLOT_MASK};
 use crate::encoding::{Kind, Reader, Writer};
 use crate::{Error, KeyHash, PlacementId};
 
@@ -26,12 +28,12 @@ impl Diff {
         writer.number(self.moves.len() as u64);
         let mut next = 0u64;
         for moved in &self.moves {
-            let behind = moved.end.get().wrapping_add(1);
-            writer.number(moved.start.get().wrapping_sub(next).rotate_right(SLOT.count_ones()));
-            writer.number(behind.wrapping_sub(moved.start.get()).rotate_right(SLOT.count_ones()));
+            let past_end = moved.end.get().wrapping_add(1);
+            writer.number(moved.start.get().wrapping_sub(next).rotate_right(SLOT_MASK.count_ones()));
+            writer.number(past_end.wrapping_sub(moved.start.get()).rotate_right(SLOT_MASK.count_ones()));
             writer.number(number(moved.from));
             writer.number(number(moved.to));
-            next = behind;
+            next = past_end;
         }
         writer.finish()
     }
@@ -50,9 +52,9 @@ impl Diff {
         let mut moves = Vec::with_capacity(count);
         let mut next = 0u128;
         for _ in 0..count {
-            let start = next + u128::from(reader.number()?.rotate_left(SLOT.count_ones()));
+            let start = next + u128::from(reader.number()?.rotate_left(SLOT_MASK.count_ones()));
             // Zero encodes the full width of 2⁶⁴.
-            let width = match reader.number()?.rotate_left(SLOT.count_ones()) {
+            let width = match reader.number()?.rotate_left(SLOT_MASK.count_ones()) {
                 0 => 1 << 64,
                 width => u128::from(width),
             };

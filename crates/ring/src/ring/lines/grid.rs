@@ -1,5 +1,7 @@
+//! Converts between a position on the ring and its line and entry in the table.
+
 use super::{BLOCK, Entry};
-use crate::ring::SLOT;
+use crate::ring::SLOT_MASK;
 
 /// The mapping from ring positions to lines.
 #[derive(Clone, Copy)]
@@ -20,9 +22,9 @@ impl Grid {
 
     /// A position's line, and its entry there for slot 0. Both are monotonic in the position.
     #[inline]
-    pub(super) fn place(self, hash: u64) -> (usize, Entry) {
+    pub(super) fn locate(self, hash: u64) -> (usize, Entry) {
         // 40 bits of position and at most 22 of lines: no overflow.
-        let product = (hash >> SLOT.count_ones()) * self.lines as u64;
+        let product = (hash >> SLOT_MASK.count_ones()) * self.lines as u64;
         ((product >> 40) as usize, (product << 24) as i64 ^ i64::MIN)
     }
 
@@ -31,7 +33,7 @@ impl Grid {
         let product = (line as u64) << 40 | (entry ^ i64::MIN) as u64 >> 24;
         // The product is a multiple of the number of lines, so that dividing it is multiplying by the inverse.
         let position = (product >> self.lines.trailing_zeros()).wrapping_mul(self.inverse);
-        position << 24 | entry as u64 & SLOT
+        position << 24 | entry as u64 & SLOT_MASK
     }
 
     /// The index of the line's first half.
@@ -57,9 +59,9 @@ mod tests {
             let grid = Grid::new(lines);
             for step in 0..1_000u64 {
                 let point = step.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ (u64::MAX * (step % 2));
-                let (line, entry) = grid.place(point);
+                let (line, entry) = grid.locate(point);
                 assert!(line < lines);
-                assert_eq!(grid.point(line, entry | (point & SLOT) as i64), point, "{lines} lines");
+                assert_eq!(grid.point(line, entry | (point & SLOT_MASK) as i64), point, "{lines} lines");
             }
         }
     }

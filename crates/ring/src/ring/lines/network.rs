@@ -1,3 +1,5 @@
+//! A SIMD sorting network for the lanes of eight lines at once.
+
 use wide::{CmpEq, CmpGt, i16x8};
 
 use super::LANES;

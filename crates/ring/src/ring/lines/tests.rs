@@ -2,8 +2,8 @@ use super::*;
 
 /// The reference lookup: a plain search of sorted packed points.
 fn first_from(points: &[u64], hash: u64) -> usize {
-    let at = points.partition_point(|point| *point < hash & !SLOT);
-    (points[at % points.len()] & SLOT) as usize
+    let at = points.partition_point(|point| *point < hash & !SLOT_MASK);
+    (points[at % points.len()] & SLOT_MASK) as usize
 }
 
 /// Checks that the lines hold these points in order, and that lookups around each point are correct.
@@ -22,7 +22,7 @@ fn check(lines: &Lines, points: &[u64]) {
 fn dealt(points: &[u64], slots: usize) -> Lines {
     let mut sorted = points.to_vec();
     sorted.sort_unstable();
-    let lines = Lines::deal(points.len(), slots, points.chunks(100).map(|run| run.iter().copied()));
+    let lines = Lines::build(points.len(), slots, points.chunks(100).map(|run| run.iter().copied()));
     check(&lines, &sorted);
     lines
 }
@@ -33,7 +33,7 @@ fn mixed(number: u64) -> u64 {
 }
 
 fn draw(count: u64, slots: u64) -> Vec<u64> {
-    (0..count).map(|at| mixed(at) & !SLOT | (mixed(!at) % slots)).collect()
+    (0..count).map(|at| mixed(at) & !SLOT_MASK | (mixed(!at) % slots)).collect()
 }
 
 #[test]
@@ -65,7 +65,7 @@ fn crowded_points_come_out_in_order() {
         for count in [5, 16, 17, 18, 700, 5_000] {
             let begin = 0xabcd_ef01_2345_6789u64 >> within << within;
             let points: Vec<u64> =
-                (0..count).map(|at| begin | (mixed(at) >> (64 - within)) & !SLOT | at).collect();
+                (0..count).map(|at| begin | (mixed(at) >> (64 - within)) & !SLOT_MASK | at).collect();
             dealt(&points, 5_000);
         }
     }
@@ -81,8 +81,8 @@ fn edited_lines_equal_rebuilt_ones() {
         let mut points = draw(16_000, 1_000);
         points.extend((0..crowd).map(|at| 0x1234 << 48 | at << 24 | at));
         let lines = dealt(&points, 1_000);
-        let go = points.iter().step_by(97).map(|point| Edit { point: *point, act: Act::Go });
-        let come = (0..150).map(|at| Edit { point: mixed(at) << 24 | at, act: Act::Come });
+        let go = points.iter().step_by(97).map(|point| Edit { point: *point, kind: EditKind::Remove });
+        let come = (0..150).map(|at| Edit { point: mixed(at) << 24 | at, kind: EditKind::Add });
         let edits: Vec<Edit> = go.chain(come).collect();
         let gone: Vec<u64> = points.iter().copied().step_by(97).collect();
         points.retain(|point| !gone.contains(point));
@@ -102,8 +102,8 @@ fn merged_lines_equal_rebuilt_ones() {
         [(1, 2), (300, 330), (330, 300), (1_600, 1_760), (16_000, 20_000), (20_000, 16_000)]
     {
         let points = draw(before.max(after), 1_000);
-        let (act, from) = if before < after { (Act::Come, before) } else { (Act::Go, after) };
-        let edits = points[from as usize..].iter().map(|point| Edit { point: *point, act }).collect();
+        let (kind, from) = if before < after { (EditKind::Add, before) } else { (EditKind::Remove, after) };
+        let edits = points[from as usize..].iter().map(|point| Edit { point: *point, kind }).collect();
         let merged = dealt(&points[..before as usize], 1_000).merged(edits, after as usize, &ids);
         let built = dealt(&points[..after as usize], 1_000);
         assert!(merged.iter().eq(built.iter()));

@@ -1,51 +1,58 @@
+//! Builds the table from unsorted points: a two-level bucket sort, and then a sorting network within each line.
+
 use wide::i16x8;
 
-use super::{BLANK, BLOCK, Entry, Grid, Half, LANES, Lines, MORE, NEAR_MAX, Place, network, number, write};
-use crate::ring::SLOT;
+use super::{
+    BLANK, BLOCK, Cursor, Entry, Grid, Half, LANES, Lines, NARROW_SLOTS_MAX, SPILLED, line_count, network,
+    write,
+};
+use crate::ring::SLOT_MASK;
 
 impl Lines {
     /// Builds the lines from `count` unsorted packed points. Buckets them into cache-sized blocks, then into lines, and
     /// sorts eight lines at a time with a sorting network. The lower slot wins ties. Takes runs because a chained
     /// iterator would check for the end of a run at each point.
-    pub(crate) fn deal<R>(count: usize, slots: usize, runs: impl Iterator<Item = R>) -> Self
+    pub(crate) fn build<R>(count: usize, slots: usize, runs: impl Iterator<Item = R>) -> Self
     where
         R: Iterator<Item = u64>,
     {
         if count == 0 {
-            return Self::none();
+            return Self::empty();
         }
-        let grid = Grid::new(number(count));
+        let grid = Grid::new(line_count(count));
         let blocks = grid.lines.div_ceil(BLOCK);
-        let mut dealt = vec![[0; ROOM]; blocks];
+        let mut buffers = vec![[0; BLOCK_POINTS_MAX]; blocks];
         let mut counts = vec![0; blocks];
-        let dealt = &mut dealt[..blocks];
+        let buffers = &mut buffers[..blocks];
         let counts = &mut counts[..blocks];
         // Points that overflowed their block. A large ring has a few, and many only if IDs were chosen to cluster.
-        let mut loose = Vec::new();
+        let mut overflow = Vec::new();
         for run in runs {
             for point in run {
-                let block = grid.place(point).0 / BLOCK;
+                let block = grid.locate(point).0 / BLOCK;
                 let count = counts[block];
-                match dealt[block].get_mut(count) {
-                    Some(place) => {
-                        *place = point;
+                match buffers[block].get_mut(count) {
+                    Some(free) => {
+                        *free = point;
                         counts[block] = count + 1;
                     }
-                    None => loose.push(point),
+                    None => overflow.push(point),
                 }
             }
         }
-        loose.sort_unstable();
-        let mut loose = loose.into_iter().peekable();
-        let mut dealer = LineBuilder::new(grid, count, slots);
-        for (block, (dealt, count)) in dealt.iter().zip(counts).enumerate() {
-            dealt[..*count].iter().for_each(|point| dealer.put(*point));
-            while let Some(point) = loose.next_if(|point| grid.place(*point).0 / BLOCK == block) {
-                dealer.put(point);
+        overflow.sort_unstable();
+        let mut overflow = overflow.into_iter().peekable();
+        let mut builder = LineBuilder::new(grid, count, slots);
+        for (block, (buffer, count)) in buffers.iter().zip(counts).enumerate() {
+            for point in &buffer[..*count] {
+                builder.put(*point);
             }
-            dealer.finish_block(block);
+            while let Some(point) = overflow.next_if(|point| grid.locate(*point).0 / BLOCK == block) {
+                builder.put(point);
+            }
+            builder.finish_block(block);
         }
-        dealer.finish()
+        builder.finish()
     }
 
     /// Fills a line, whose count is already set, with sorted entries. Lines must be filled in order.
@@ -60,7 +67,7 @@ impl Lines {
         for (lane, entry) in entries.iter().take(LANES).enumerate() {
             write(first, second, lane, *entry);
         }
-        self.counts[line] = if entries.len() > LANES { MORE } else { entries.len() as u8 };
+        self.counts[line] = if entries.len() > LANES { SPILLED } else { entries.len() as u8 };
         self.spilled.extend(entries.iter().skip(LANES).map(|entry| (line as u32, *entry)));
     }
 }
@@ -75,7 +82,7 @@ struct LineBuilder {
     /// How many lanes of each line are taken.
     counts: [i16; BLOCK],
     /// Points whose line was full: the line within the block, and the entry.
-    more: Vec<(usize, Entry)>,
+    spilled: Vec<(usize, Entry)>,
     /// The last non-empty line, or the first line. It and the empty lines after it still need the next point's slot.
     last: usize,
 }
@@ -88,26 +95,26 @@ impl LineBuilder {
             counts: Vec::with_capacity(grid.lines),
             spilled: Vec::new(),
             points,
-            far: slots > NEAR_MAX,
+            has_wide_slots: slots > NARROW_SLOTS_MAX,
         };
         let entries = [[BLANK; LANES]; BLOCK];
-        Self { lines, entries, keys: BLANK_KEYS, counts: [0; BLOCK], more: Vec::new(), last: 0 }
+        Self { lines, entries, keys: BLANK_KEYS, counts: [0; BLOCK], spilled: Vec::new(), last: 0 }
     }
 
     /// Adds a point of the current block to its line.
     #[inline]
     fn put(&mut self, point: u64) {
-        let (line, entry) = self.lines.grid.place(point);
+        let (line, entry) = self.lines.grid.locate(point);
         let line = line % BLOCK;
-        let entry = entry | (point & SLOT) as i64;
+        let entry = entry | (point & SLOT_MASK) as i64;
         let lane = self.counts[line];
         match self.entries[line].get_mut(lane as usize) {
-            Some(place) => {
-                *place = entry;
+            Some(free) => {
+                *free = entry;
                 self.keys[lane as usize][line] = (entry >> 48) as i16 & !15 | lane;
                 self.counts[line] = lane + 1;
             }
-            None => self.more.push((line, entry)),
+            None => self.spilled.push((line, entry)),
         }
     }
 
@@ -126,17 +133,20 @@ impl LineBuilder {
             for at in 0..network::LINES.min(lines - group) {
                 let line = group + at;
                 let count = counts[at] as usize;
+                // The network sorts by only twelve bits, and does not see the spilled points that a full line may have.
                 if ties[at] || count == LANES {
                     self.fill(begin, line);
                 } else {
                     self.lines.counts.push(count as u8);
                     let (firsts, seconds) = self.lines.halves[from..].split_at_mut(lines);
                     let order = |lane: usize| rows[lane][at] as usize % LANES;
-                    lay(&mut firsts[line], &mut seconds[line], &self.entries[line], order, count);
+                    write_lanes(&mut firsts[line], &mut seconds[line], &self.entries[line], order, count);
                 }
                 if count > 0 {
                     let slot = self.lines.halves[from + line].slots[0];
-                    (self.last..begin + line).for_each(|line| self.lines.set_next_slot(line, slot));
+                    for earlier in self.last..begin + line {
+                        self.lines.set_next_slot(earlier, slot);
+                    }
                     self.last = begin + line;
                 }
             }
@@ -144,15 +154,15 @@ impl LineBuilder {
         self.entries = [[BLANK; LANES]; BLOCK];
         self.keys = BLANK_KEYS;
         self.counts = [0; BLOCK];
-        self.more.clear();
+        self.spilled.clear();
     }
 
     /// Fills a line whose order the sorting network could not decide.
     #[cold]
     fn fill(&mut self, begin: usize, line: usize) {
         let lanes = &self.entries[line][..self.counts[line] as usize];
-        let more = self.more.iter().filter(|(of, _)| *of == line).map(|(_, entry)| entry);
-        let mut entries: Vec<Entry> = lanes.iter().chain(more).copied().collect();
+        let spilled = self.spilled.iter().filter(|(of, _)| *of == line).map(|(_, entry)| entry);
+        let mut entries: Vec<Entry> = lanes.iter().chain(spilled).copied().collect();
         entries.sort_unstable();
         self.lines.counts.push(0);
         self.lines.fill(begin + line, &entries);
@@ -161,15 +171,17 @@ impl LineBuilder {
     fn finish(mut self) -> Lines {
         // The lines after the last point wrap around to the ring's first point.
         let lines = &mut self.lines;
-        let first = lines.slot_at(lines.settle(Place { line: 0, lane: 0 })) as u16;
-        (self.last..lines.grid.lines).for_each(|line| lines.set_next_slot(line, first));
+        let first = lines.slot_at(lines.first_occupied(Cursor { line: 0, lane: 0 })) as u16;
+        for line in self.last..lines.grid.lines {
+            lines.set_next_slot(line, first);
+        }
         self.lines
     }
 }
 
 /// Writes the entries to the lanes in this order. The remaining lanes stay empty.
 #[inline]
-fn lay(
+fn write_lanes(
     first: &mut Half,
     second: &mut Half,
     entries: &[Entry; LANES],
@@ -178,20 +190,20 @@ fn lay(
 ) {
     // Use a fixed trip count that covers nine lines in ten, because a loop's variable end would usually be
     // mispredicted.
-    for lane in 0..MOST {
+    for lane in 0..USUAL_LANES {
         write(first, second, lane, entries[order(lane)]);
     }
-    if count > MOST {
-        for lane in MOST..LANES {
+    if count > USUAL_LANES {
+        for lane in USUAL_LANES..LANES {
             write(first, second, lane, entries[order(lane)]);
         }
     }
 }
 
-const MOST: usize = 12;
+const USUAL_LANES: usize = 12;
 
 /// The capacity of a block's buffer. A block has 544 points on average, and one in several hundred overflows.
-const ROOM: usize = 640;
+const BLOCK_POINTS_MAX: usize = 640;
 
 /// The keys of empty lanes, which sort last.
 const BLANK_KEYS: [[i16; BLOCK]; LANES] = {
