@@ -262,7 +262,10 @@ impl AnySession {
         let result = loop {
             if must_reopen {
                 match self.reopen().await {
-                    Ok(()) => (must_reopen, is_reopened) = (false, true),
+                    Ok(()) => {
+                        must_reopen = false;
+                        is_reopened = true;
+                    }
                     Err(error) if retries.wait(&error).await => continue,
                     Err(error) if error.outcome() == Outcome::NotDone => break Err(error),
                     Err(_) => break Err(ProposeError::NoLeader),
@@ -283,11 +286,20 @@ impl AnySession {
                 Err(error) => error,
             };
             if !retries.wait(&error).await {
-                break Err(doubt.filter(|_| error.outcome() == Outcome::NotDone).unwrap_or(error));
+                // One attempt's "not done" says nothing about an earlier attempt with an unknown outcome.
+                break Err(match doubt {
+                    Some(earlier) if error.outcome() == Outcome::NotDone => earlier,
+                    _ => error,
+                });
             }
-            doubt = Some(error).filter(|error| error.outcome() == Outcome::Unknown).or(doubt);
+            if error.outcome() == Outcome::Unknown {
+                doubt = Some(error);
+            }
         };
-        self.unanswered.take_if(|_| !result.as_ref().is_err_and(|error| error.outcome() == Outcome::Unknown));
+        let is_unknown = result.as_ref().is_err_and(|error| error.outcome() == Outcome::Unknown);
+        if !is_unknown {
+            self.unanswered = None;
+        }
         result
     }
 

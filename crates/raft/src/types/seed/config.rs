@@ -1,3 +1,5 @@
+//! The settings of a node that finds its cluster behind a name, and of the autopilot.
+
 use std::time::Duration;
 
 #[cfg(feature = "serde")]
@@ -99,7 +101,7 @@ impl Seed {
     }
 
     /// The number of voters that this node asks for.
-    #[cfg_attr(not(feature = "driver"), allow(dead_code))]
+    #[cfg(feature = "driver")]
     pub(crate) fn voters(&self) -> usize {
         self.autopilot.and_then(|autopilot| autopilot.voters).unwrap_or(self.size)
     }
