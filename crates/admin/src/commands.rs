@@ -72,7 +72,7 @@ fn members(members: &Members) -> Report {
         "version": members.version, "leader": members.leader.map(id), "application_version": members.application_version,
         "members": Value::from_iter(members.nodes.iter().map(object)),
     });
-    Report { text: format!("{rows}\nversion {}\n", members.version), json, status: 0 }
+    Report { text: format!("{rows}\nmembership version {}\n", members.version), json, status: 0 }
 }
 
 fn health(members: &[MemberHealth]) -> Report {

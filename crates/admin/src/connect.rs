@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use quorate_net::{ClusterId, Endpoint};
-use quorate_raft::client::{ClientConfig, Servers};
+use quorate_raft::client::{ClientConfig, ClientError, Servers};
 
 use crate::Failure;
 use crate::arguments::Arguments;
@@ -11,7 +11,23 @@ use crate::arguments::Arguments;
 pub(crate) fn connect(arguments: &Arguments) -> Result<(Servers, ClientConfig), Failure> {
     let (transport, seed) = transport(arguments)?;
     let config = ClientConfig::default().with_group(arguments.group()).with_timeout(arguments.timeout);
-    Ok((Servers::from_seed(transport, seed)?, config))
+    // An unknown group is usually a mistake in the options. The short wait covers a node that is just starting it.
+    let servers = Servers::from_seed(transport, seed)?.with_unknown_group_wait(arguments.timeout / 5);
+    Ok((servers, config))
+}
+
+/// Names the option to correct if the servers do not have the group. Any other error stays as it is.
+pub(crate) fn explain_unknown_group(arguments: &Arguments, error: Failure) -> Failure {
+    let cause = match error.downcast_ref::<ClientError>() {
+        Some(refusal @ ClientError::Refused(cause)) if refusal.is_unknown_group() => cause,
+        _ => return error,
+    };
+    let problem = match (arguments.service(), arguments.group()) {
+        (Some(service), _) => format!("the cluster has no service `{service}`; correct --service or QUORATE_SERVICE"),
+        (None, 0) => "the cluster has no group 0; name a service with --service or QUORATE_SERVICE, or a group with --group".to_owned(),
+        (None, group) => format!("the cluster has no group {group}; correct --group, or name a service with --service"),
+    };
+    ClientError::Refused(format!("{problem} ({cause})")).into()
 }
 
 /// A client's endpoint, and the seed.

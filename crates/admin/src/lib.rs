@@ -67,6 +67,7 @@ pub fn run(arguments: impl IntoIterator<Item: Into<OsString> + Clone>) -> ExitCo
         }
     };
     let report = result.unwrap_or_else(|error| {
+        let error = connect::explain_unknown_group(&arguments, error);
         eprintln!("error: {}", output::printable(&error.to_string()));
         Report::error(&error, if has_effect && outcome(&error) == Some(Outcome::Unknown) { 3 } else { 1 })
     });

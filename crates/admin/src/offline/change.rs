@@ -45,9 +45,10 @@ pub(super) fn restore(
         }
     }
     let groups = || findings.iter().flat_map(|findings| &findings.groups);
-    groups()
-        .try_for_each(|(_, replica)| replica.check_owner(node))
-        .map_err(|error| Kind::Refused.because(error))?;
+    if let Some((_, other)) = groups().find(|(_, replica)| replica.check_owner(node).is_err()) {
+        let has_entries = groups().any(|(_, replica)| replica.last.index > 0);
+        return Err(other_owner(other.node, node, has_entries).at(log.display()));
+    }
     // On a shared log, the store may be another group's.
     let name = store::name(&log, group);
     let is_own = name != "store.redb" || groups().all(|(id, _)| *id == group);
@@ -86,6 +87,20 @@ pub(super) fn restore(
             .map_err(|error| Kind::Unknown.because(error))?;
         Ok(last)
     }))
+}
+
+/// The refusal to restore as `node` into a log that has recorded another `owner`.
+fn other_owner(owner: Option<NodeId>, node: NodeId, has_entries: bool) -> Problem {
+    let owner = owner.map_or_else(|| "another node".to_owned(), |owner| format!("node {owner}"));
+    if has_entries {
+        Kind::Refused
+            .because(format_args!("it holds other groups of {owner}, and --node is {node}"))
+            .remedy("use one --node for all groups of a directory, or restore into a new directory")
+    } else {
+        Kind::Refused
+            .because(format_args!("{owner} has already started on it, with no data, and --node is {node}"))
+            .remedy("move the node's whole directory away, and repeat the command before a node starts there")
+    }
 }
 
 /// The service to restore as: the one that the backup has `recorded`, or else the one that was named. `--group` overrides both.

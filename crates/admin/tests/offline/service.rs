@@ -1,6 +1,7 @@
 //! The commands for the services of `quorate::Cluster`.
 
-use quorate_raft::NodeId;
+use quorate_raft::recovery::Founding;
+use quorate_raft::{Log, NodeId};
 
 use super::*;
 
@@ -13,6 +14,21 @@ impl Data {
         kv.node().backup_to(self.path(&format!("{name}.backup"))).await.unwrap();
         kv.shutdown().await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restore_into_the_directory_of_another_node_names_its_remedy() {
+    let data = Data::empty();
+    data.back_up_service("orders").await;
+    data.back_up_service("users").await;
+    let remedy = |arguments: &str| data.expect(arguments, REFUSED)["problems"][0]["remedy"].to_string();
+
+    // It records the ID, as a node does that waits for a cluster.
+    Founding::reserve(Log::open(data.path("waiting/log")).unwrap(), 3.into(), 1).unwrap();
+    assert!(remedy("restore orders.backup waiting/log --node 7 --yes").contains("whole directory away"));
+
+    data.expect("restore orders.backup node/log --node 7 --yes", DONE);
+    assert!(remedy("restore users.backup node/log --node 8 --yes").contains("one --node"));
 }
 
 #[tokio::test(start_paused = true)]

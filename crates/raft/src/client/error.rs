@@ -3,6 +3,8 @@
 use quorate_core::{InvalidConfig, Outcome};
 use quorate_driver::handle::UnsafeToStop;
 
+use super::protocol::NO_SUCH_GROUP;
+
 /// A failed call of a [`Client`](super::Client). The client has already retried what may be retried.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -67,6 +69,12 @@ impl ClientError {
     /// Whether the cause is an outage or overload, which may pass.
     pub fn is_transient(&self) -> bool {
         matches!(self, Self::Unavailable(_) | Self::Indeterminate(_))
+    }
+
+    /// For `quorate-admin` only. Whether the servers have said that they serve only other groups.
+    #[doc(hidden)]
+    pub fn is_unknown_group(&self) -> bool {
+        matches!(self, Self::Refused(cause) if cause.contains(NO_SUCH_GROUP))
     }
 }
 

@@ -76,9 +76,9 @@ pub(super) struct Attempts {
 impl Attempts {
     pub(super) async fn acquire<'a>(
         &self,
-        places: &'a Semaphore,
+        permits: &'a Semaphore,
     ) -> Result<SemaphorePermit<'a>, ClientError> {
-        let permit = timeout_at(self.deadline, places.acquire()).await.ok().and_then(Result::ok);
+        let permit = timeout_at(self.deadline, permits.acquire()).await.ok().and_then(Result::ok);
         permit.ok_or_else(|| ClientError::Unavailable("this client has too many calls in flight".to_owned()))
     }
 
@@ -160,21 +160,23 @@ impl Link {
         }
     }
 
-    /// Runs a call once it has a place among those in flight.
+    /// Runs a call once fewer than `calls_max` are in flight.
     pub(super) async fn admit<T: Send + 'static, F: Future<Output = Result<T, ClientError>> + Send>(
         self: &Arc<Self>,
         call: impl FnOnce(Attempts) -> F + Send + 'static,
     ) -> Result<T, ClientError> {
         let attempts = self.attempts();
-        // A caller may stop polling, so only a task may queue or take the second half of the places.
+        // A caller may stop polling, so only a task may queue or take the second half of the permits.
         let has_room = self.calls.available_permits() > self.config.calls_max.div_ceil(2);
-        if let Some(Ok(_place)) = has_room.then(|| self.calls.try_acquire()) {
-            return call(attempts).await;
+        if has_room {
+            if let Ok(_permit) = self.calls.try_acquire() {
+                return call(attempts).await;
+            }
         }
         let link = Arc::clone(self);
         // Boxed, because this future would otherwise hold that of the call three times.
         let queued = in_task(Box::pin(async move {
-            let _place = attempts.acquire(&link.calls).await?;
+            let _permit = attempts.acquire(&link.calls).await?;
             call(attempts).await
         }));
         queued
@@ -207,7 +209,7 @@ impl Link {
         result
     }
 
-    /// Takes no place among the calls in flight.
+    /// Like [`call`](Self::call), but it does not count against `calls_max`.
     pub(super) async fn send_now(
         self: &Arc<Self>,
         request: &Request,
@@ -217,23 +219,24 @@ impl Link {
         self.send(request, effect, &mut attempts).await.map_err(|failure| attempts.error(failure))
     }
 
+    /// Repeats a request, on one server after another, until it has a final answer or the call's deadline is near.
     pub(super) async fn send(
         self: &Arc<Self>,
         request: &Request,
         effect: Effect,
         attempts: &mut Attempts,
     ) -> Result<Answer, Failure> {
-        let mut patience = self.config.attempt_timeout;
+        let mut attempt_timeout = self.config.attempt_timeout;
         let mut backoff = retry_backoff();
         let mut request = Cow::Borrowed(request);
         loop {
             let start = Instant::now();
             let limit = match (&*request, effect) {
                 (_, Effect::Once(limit)) => limit,
-                (Request::Poll { wait, .. }, _) => *wait + patience,
+                (Request::Poll { wait, .. }, _) => *wait + attempt_timeout,
                 // There is no other node to try.
                 _ if matches!(self.route, Route::Local(_)) => attempts.deadline - start,
-                _ => patience.min(attempts.deadline - start),
+                _ => attempt_timeout.min(attempts.deadline - start),
             };
             let failure = match self.attempt(&request, attempts, limit).await {
                 Ok(answer) => return Ok(answer),
@@ -246,11 +249,12 @@ impl Link {
             }
             let pause = backoff.next_pause();
             // The last attempt needs time for an answer, or it would turn a known outcome into an unknown one.
-            if Instant::now() + pause + start.elapsed() / 2 >= attempts.deadline {
+            let is_out_of_time = Instant::now() + pause + start.elapsed() / 2 >= attempts.deadline;
+            if is_out_of_time || self.has_waited_for_group(&failure, attempts) {
                 return Err(self.give_up(failure, attempts));
             }
-            if start.elapsed() >= patience {
-                patience *= 2;
+            if start.elapsed() >= attempt_timeout {
+                attempt_timeout *= 2;
             }
             // A retry that waited for events would hide for as long whether its server works.
             if let Request::Poll { wait, .. } = request.to_mut() {
@@ -273,11 +277,22 @@ impl Link {
                 return Code::Refused.because(refusal);
             }
         }
-        // A client that was served before has the right name, so it is waiting for servers that restart.
-        let is_unknown_group =
-            last.code == Code::NoSuchGroup && !attempts.met_starting_server && !self.was_served.load(Relaxed);
-        let code = if is_unknown_group { Code::Refused } else { last.code };
+        let code = if self.is_unknown_group(&last, attempts) { Code::Refused } else { last.code };
         Failure { code, text: attempts.reason.take().unwrap_or(last.text) }
+    }
+
+    /// Whether the servers have only said that they serve other groups. A client that was served before has the right name, so
+    /// it is waiting for servers that restart.
+    fn is_unknown_group(&self, last: &Failure, attempts: &Attempts) -> bool {
+        last.code == Code::NoSuchGroup && !attempts.met_starting_server && !self.was_served.load(Relaxed)
+    }
+
+    /// Whether a call has used up the [shorter time](Servers::with_unknown_group_wait) that it has for an unknown group.
+    fn has_waited_for_group(&self, last: &Failure, attempts: &Attempts) -> bool {
+        let Route::Remote(servers) = &self.route else { return false };
+        let Some(wait) = servers.unknown_group_wait() else { return false };
+        let remaining = attempts.deadline.saturating_duration_since(Instant::now());
+        self.is_unknown_group(last, attempts) && self.config.timeout.saturating_sub(remaining) >= wait
     }
 
     async fn attempt(
@@ -294,7 +309,8 @@ impl Link {
             Route::Remote(servers) => servers,
         };
         let is_poll = matches!(request, Request::Poll { .. });
-        if let Some(follower) = is_poll.then(|| self.polls.chosen_follower()).flatten() {
+        let follower = if is_poll { self.polls.chosen_follower() } else { None };
+        if let Some(follower) = follower {
             return Box::pin(self.poll_follower(servers, follower, request, limit)).await;
         }
         let choice = match servers.chosen() {
@@ -308,7 +324,7 @@ impl Link {
         let start = Instant::now();
         let answers = self.answers.load(Relaxed);
         let mut silence =
-            Silence { link: self, servers, choice, answers, start: (!is_poll).then_some(start) };
+            SilenceGuard { link: self, servers, choice, answers, start: (!is_poll).then_some(start) };
         let reply = self.call_node(servers.transport(), choice.node(), request, limit).await;
         silence.start = None;
         let result = reply.and_then(|reply| {
@@ -321,7 +337,10 @@ impl Link {
                 _ => Better::None,
             };
             self.follow(choice.node(), better);
-            reply.leader.filter(|_| is_poll).inspect(|leader| self.find_follower(servers, *leader));
+            match reply.leader {
+                Some(leader) if is_poll => self.find_follower(servers, leader),
+                _ => {}
+            }
             attempts.reason = reply.result.as_ref().err().map(|failure| failure.text.clone());
             reply.result.map(|bytes| Answer {
                 bytes,
@@ -344,6 +363,7 @@ impl Link {
                 self.answers.fetch_add(1, Relaxed);
                 self.is_failing.store(false, Relaxed);
             }
+            // The server has answered other calls meanwhile, so it is slow and not dead.
             Err(_) if start.elapsed() >= limit && self.answers.load(Relaxed) != answers => {}
             Err(Failure { code, text }) if code.leaves_server() => {
                 if !self.is_failing.swap(true, Relaxed) {
@@ -467,7 +487,7 @@ pub(super) struct Answer {
 }
 
 /// Moves on from a silent server when the caller gives up first. Under a short outer timeout, no attempt would fail.
-struct Silence<'a> {
+struct SilenceGuard<'a> {
     link: &'a Link,
     servers: &'a Servers,
     choice: Choice,
@@ -475,7 +495,7 @@ struct Silence<'a> {
     start: Option<Instant>,
 }
 
-impl Drop for Silence<'_> {
+impl Drop for SilenceGuard<'_> {
     fn drop(&mut self) {
         let is_long = self.start.is_some_and(|start| start.elapsed() >= SILENCE_MIN);
         if is_long && self.link.answers.load(Relaxed) == self.answers {
