@@ -157,7 +157,7 @@ where
     run_if(|case| case.revision == Revision::V1 && case.name.contains(part), start).await
 }
 
-/// Runs the cases of one clause of the contract.
+/// Runs the cases of one clause of the contract, in whichever [`Revision`] they are.
 pub async fn run_clause<S, F, C>(clause: u8, start: S) -> Report
 where
     S: Fn(usize) -> F,

@@ -79,7 +79,7 @@ fn every_clause_has_a_case_and_an_injected_bug() {
     // Without an injected bug, the base transport passes all cases.
     assert!(report.outcomes().iter().all(conformance::CaseOutcome::is_kept), "{report}");
     let tried: BTreeSet<u8> = report.outcomes().iter().map(|outcome| outcome.clause).collect();
-    let clauses: BTreeSet<u8> = (1..).take_while(|clause| conformance::clause(*clause).is_some()).collect();
+    let clauses: BTreeSet<u8> = (1..).take_while(|clause| Revision::V2.clause(*clause).is_some()).collect();
     assert_eq!(planted, clauses);
     assert_eq!(tried, clauses);
 }

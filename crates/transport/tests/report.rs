@@ -77,6 +77,14 @@ async fn the_required_methods_pass_revision_1_and_the_calls_of_earlier_releases(
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_loop_over_the_clauses_runs_only_revision_1() {
+    for clause in (1..).take_while(|clause| conformance::clause(*clause).is_some()) {
+        let report = conformance::run_clause(clause, |count| bare(count, BODY_MAX_LEAST)).await;
+        assert!(report.broken_clauses().is_empty(), "{report}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn revision_2_says_that_the_required_methods_cannot_carry_a_cluster() {
     let report = conformance::run_revision(Revision::V2, |count| bare(count, BODY_MAX_LEAST)).await;
     assert_eq!(report.broken_clauses(), [21, 22].into());

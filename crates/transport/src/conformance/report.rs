@@ -1,12 +1,13 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use super::Revision;
 use super::workload::{CannotCarry, Workload};
 
 /// The results of a conformance run.
 ///
 /// `Display` prints one line per case, starting with `kept` (passed), `BROKEN` (failed) or `n/a` (skipped). After a run of
-/// [`Revision::V2`](super::Revision::V2) or later, it ends with one line per [`Workload`], starting with `carries` or `CANNOT carry`.
+/// [`Revision::V2`] or later, it ends with one line per [`Workload`], starting with `carries` or `CANNOT carry`.
 #[derive(Clone, Debug, Default)]
 #[must_use = "call `assert_kept` or inspect the report"]
 pub struct Report {
@@ -96,7 +97,7 @@ impl fmt::Display for Report {
         for CaseOutcome { clause: number, name, breach, not_applicable } in &self.outcomes {
             match (breach, not_applicable) {
                 (Some(breach), _) => {
-                    let sentence = clause(*number).unwrap_or_default();
+                    let sentence = Revision::V2.clause(*number).unwrap_or_default();
                     writeln!(f, "BROKEN  clause {number:2}: {name}: {breach} (the clause: {sentence})")?;
                 }
                 (None, Some(why)) => writeln!(f, "n/a     clause {number:2}: {name}: {why}")?,
@@ -116,11 +117,22 @@ impl fmt::Display for Report {
     }
 }
 
-/// Returns a one-line summary of a clause of the [`Transport`](crate::Transport) contract, or `None` for an unknown
-/// number.
+/// Returns a one-line summary of a clause of [`Revision::V1`], or `None` for any other number. [`Revision::clause`] has
+/// the later clauses.
 pub fn clause(number: u8) -> Option<&'static str> {
-    let index = usize::from(number).checked_sub(1)?;
-    CLAUSES.get(index).copied()
+    Revision::V1.clause(number)
+}
+
+impl Revision {
+    /// Returns a one-line summary of a clause of the [`Transport`](crate::Transport) contract, or `None` if this revision
+    /// lacks it.
+    pub fn clause(self, number: u8) -> Option<&'static str> {
+        let clauses = match self {
+            Self::V1 => &CLAUSES[..20],
+            Self::V2 => &CLAUSES[..],
+        };
+        clauses.get(usize::from(number).checked_sub(1)?).copied()
+    }
 }
 
 fn numbers() -> impl Iterator<Item = u8> {
