@@ -29,7 +29,8 @@ pub(super) struct Connection {
     pub(super) sent: u64,
     /// How much of `sent` the peer has acknowledged.
     acked: u64,
-    received: u64,
+    /// The total cost of the fragments that have arrived.
+    pub(super) received: u64,
     /// How much of `received` this node has acknowledged.
     reported: u64,
 }
@@ -124,8 +125,8 @@ impl Connection {
             .push(ticket, Packet { head: Head::of_call(kind, call), expires: None, body });
     }
 
-    /// Takes the fragments for one frame: as many as the frame, the window and the peer allow.
-    pub(super) fn next_fragments(&mut self, config: &Config) -> Vec<Fragment> {
+    /// Takes the fragments for one frame: as many as the frame, the window and `may_batch` allow.
+    pub(super) fn next_fragments(&mut self, may_batch: bool, config: &Config) -> Vec<Fragment> {
         if self.remote.is_none() {
             return Vec::new();
         }
@@ -134,11 +135,11 @@ impl Connection {
             self.sent += greeting.cost();
             return vec![greeting];
         }
-        let overhead = if self.reads_batches { frame::BATCHED_BYTES_MAX } else { frame::SINGLE_BYTES_MAX };
+        let overhead = if may_batch { frame::BATCHED_BYTES_MAX } else { frame::SINGLE_BYTES_MAX };
         let mut room = config.frame_bytes_max - frame::HEADER_BYTES;
         let mut fragments = Vec::new();
         for lane in self.turns.order() {
-            while room > overhead && (self.reads_batches || fragments.is_empty()) {
+            while room > overhead && (may_batch || fragments.is_empty()) {
                 let Some(fragment) = self.next_fragment(lane, room - overhead, config) else { break };
                 room -= overhead + fragment.payload.len();
                 fragments.push(fragment);
@@ -179,10 +180,9 @@ impl Connection {
         self.received - self.reported >= ACK_BYTES
     }
 
-    /// Returns the acknowledgement for a frame that is being sent.
-    pub(super) fn acknowledge(&mut self) -> u64 {
+    /// Records that a frame is being sent with the current acknowledgement.
+    pub(super) fn acknowledge(&mut self) {
         self.reported = self.received;
-        self.received
     }
 
     /// Processes a heartbeat or a fragment of this connection. An error ends the connection.

@@ -29,8 +29,8 @@ pub(super) async fn dial(local: &Arc<Node>, address: &str) -> Result<NodeId, Add
     if timeout(limit, connected).await.is_err() {
         let cause = match local.route {
             Route::ById(_) => format!(
-                "no node with the ID {node} has answered within {limit:?}; if node IDs are generated, give each node \
-                 an address with `ChannelTransport::start_at`"
+                "no node with the ID {node} has answered within {limit:?}; if node IDs are generated, set them in each \
+                 node's config, or give each node an address with `ChannelTransport::start_at`"
             ),
             Route::ByAddress(_) => format!("node {node} did not connect within {limit:?}"),
         };
@@ -61,13 +61,16 @@ async fn inquire(local: &Node, mailbox: &Mailbox, address: &str) -> Result<NodeI
         return Err(AddressError::Closed);
     }
     let limit = local.context.config.loss_timeout;
+    // A client can have any node send an answer here, by giving this address as its own. It cannot know the nonce.
+    let nonce = getrandom::u64()
+        .map_err(|error| AddressError::unreachable(address, format!("cannot generate a nonce: {error}")))?;
     let mut identities = local.identities.subscribe();
     let asking = async {
         loop {
-            if let Err(error) = mailbox.send(address, Content::Inquiry(address.into())).await {
+            if let Err(error) = mailbox.send(address, Content::Inquiry { nonce }).await {
                 return Err(AddressError::unreachable(address, error));
             }
-            if let Ok(identity) = timeout(limit / TICKS_PER_TIMEOUT, answer(&mut identities, address)).await {
+            if let Ok(identity) = timeout(limit / TICKS_PER_TIMEOUT, answer(&mut identities, nonce)).await {
                 return Ok(identity);
             }
         }
@@ -82,11 +85,11 @@ async fn inquire(local: &Node, mailbox: &Mailbox, address: &str) -> Result<NodeI
     Ok(identity.node)
 }
 
-async fn answer(identities: &mut broadcast::Receiver<Identity>, address: &str) -> Identity {
+async fn answer(identities: &mut broadcast::Receiver<Identity>, nonce: u64) -> Identity {
     loop {
         // The node keeps the sender, so an error means lag. The next inquiry makes up for a missed answer.
         if let Ok(identity) = identities.recv().await {
-            if *identity.dialled == *address {
+            if identity.nonce == nonce {
                 return identity;
             }
         }

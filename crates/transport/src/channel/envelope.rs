@@ -15,18 +15,20 @@ pub(super) struct Envelope {
 
 pub(super) enum Content {
     Frame(Bytes),
-    /// Asks which node is at this address.
-    Inquiry(Arc<str>),
+    /// Asks which node is at the address to which it is sent.
+    Inquiry {
+        nonce: u64,
+    },
     Identity(Identity),
 }
 
 /// The answer to an inquiry.
 #[derive(Clone)]
 pub(super) struct Identity {
+    /// That of the inquiry.
+    pub(super) nonce: u64,
     pub(super) cluster: ClusterId,
     pub(super) node: NodeId,
-    /// The address as the inquiry had it. A node may be reachable under several.
-    pub(super) dialled: Arc<str>,
 }
 
 impl Envelope {
@@ -38,7 +40,7 @@ impl Envelope {
     pub(super) fn encode(&self) -> Bytes {
         let kind = match self.content {
             Content::Frame(_) => 0,
-            Content::Inquiry(_) => 1,
+            Content::Inquiry { .. } => 1,
             Content::Identity(_) => 2,
         };
         let mut out = BytesMut::new();
@@ -46,11 +48,11 @@ impl Envelope {
         put_address(&self.reply_to, &mut out);
         match &self.content {
             Content::Frame(frame) => out.put_slice(frame),
-            Content::Inquiry(dialled) => put_address(dialled, &mut out),
+            Content::Inquiry { nonce } => out.put_u64_le(*nonce),
             Content::Identity(identity) => {
+                out.put_u64_le(identity.nonce);
                 out.put_u64_le(identity.cluster.get());
                 out.put_u64_le(identity.node.get());
-                put_address(&identity.dialled, &mut out);
             }
         }
         out.freeze()
@@ -65,11 +67,11 @@ impl Envelope {
         let reply_to = take_address(&mut bytes)?;
         let content = match kind {
             0 => Content::Frame(std::mem::take(&mut bytes)),
-            1 => Content::Inquiry(take_address(&mut bytes)?),
+            1 => Content::Inquiry { nonce: bytes.try_get_u64_le()? },
             2 => Content::Identity(Identity {
+                nonce: bytes.try_get_u64_le()?,
                 cluster: bytes.try_get_u64_le()?.into(),
                 node: bytes.try_get_u64_le()?.into(),
-                dialled: take_address(&mut bytes)?,
             }),
             _ => return Err(FrameError::Invalid("envelope kind")),
         };
@@ -101,5 +103,5 @@ fn take_address(bytes: &mut Bytes) -> Result<Arc<str>, FrameError> {
 pub(super) const VERSION: u8 = 0x81;
 /// What [`is_address`] accepts.
 pub(super) const ADDRESS_RULE: &str = "1 to 255 bytes without control characters";
-/// The lowest frame limit that fits each envelope with two addresses.
+/// The lowest frame limit. It leaves room for a frame beside the longest address.
 pub(super) const FRAME_BYTES_LEAST: usize = 1024;

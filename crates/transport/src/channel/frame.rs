@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
-use quorate_core::{BootId, ClusterId, NodeId};
+use quorate_core::{BootId, ClusterId, NodeId, Rng};
 use thiserror::Error;
 
 use super::envelope;
@@ -27,6 +27,17 @@ pub(super) struct Header {
     pub(super) body_max: u32,
     /// Whether the sender asks for an answer, which any frame gives.
     pub(super) is_ping: bool,
+    /// A frame with this field set has no fragments, and is no ping.
+    pub(super) probe: Option<Probe>,
+}
+
+/// A test of whether the channel carries large frames.
+#[derive(Clone, Copy)]
+pub(super) enum Probe {
+    /// The frame is padded to this length.
+    Request { frame_bytes: usize },
+    /// A request has arrived whole.
+    Confirmation,
 }
 
 /// One end of a connection. A node never reuses an epoch within one boot.
@@ -98,6 +109,9 @@ pub(super) enum FrameError {
 impl Frame {
     /// Uses version 1 if the frame fits it: a heartbeat, or one fragment that is no ping.
     pub(super) fn encode(&self) -> Bytes {
+        if let Some(probe) = self.header.probe {
+            return self.encode_probe(probe);
+        }
         let len: usize = self.fragments.iter().map(|it| BATCHED_BYTES_MAX + it.payload.len()).sum();
         let mut out = BytesMut::with_capacity(HEADER_BYTES + len);
         let heartbeat = if self.header.is_ping { PING } else { PONG };
@@ -118,14 +132,33 @@ impl Frame {
         out.freeze()
     }
 
+    fn encode_probe(&self, probe: Probe) -> Bytes {
+        let mut out = BytesMut::new();
+        match probe {
+            Probe::Confirmation => self.header.encode(VERSION_BATCH, PROBE_CONFIRMATION, &mut out),
+            Probe::Request { frame_bytes } => {
+                self.header.encode(VERSION_BATCH, PROBE_REQUEST, &mut out);
+                out.put_u32_le(frame_bytes as u32);
+                // Zeros would pass a limit that the channel applies after compression.
+                let mut padding = Rng::from_seed(0);
+                while out.len() < frame_bytes {
+                    out.put_u64_le(padding.next_u64());
+                }
+                out.truncate(frame_bytes);
+            }
+        }
+        out.freeze()
+    }
+
     pub(super) fn decode(mut bytes: Bytes) -> Result<Self, FrameError> {
+        let received_bytes = bytes.len();
         let version = match bytes.try_get_u8()? {
             known @ (VERSION_SINGLE | VERSION_BATCH) => known,
             envelope::VERSION => return Err(FrameError::Envelope),
             other => return Err(FrameError::Version(other)),
         };
         let kind = bytes.try_get_u8()?;
-        let header = Header::decode(kind, &mut bytes)?;
+        let mut header = Header::decode(kind, &mut bytes)?;
         let mut fragments = Vec::new();
         match (version, kind) {
             (VERSION_SINGLE, PING | PONG) if bytes.is_empty() => {}
@@ -137,6 +170,14 @@ impl Frame {
                     fragments.push(Fragment::decode(take_bytes(&mut bytes, len as usize)?)?);
                 }
             }
+            (VERSION_BATCH, PROBE_REQUEST) => {
+                let frame_bytes = bytes.try_get_u32_le()? as usize;
+                if frame_bytes != received_bytes {
+                    return Err(FrameError::Invalid("length"));
+                }
+                header.probe = Some(Probe::Request { frame_bytes });
+            }
+            (VERSION_BATCH, PROBE_CONFIRMATION) => header.probe = Some(Probe::Confirmation),
             _ => return Err(FrameError::Invalid("kind")),
         }
         Ok(Self { header, fragments })
@@ -166,6 +207,7 @@ impl Header {
             ack: bytes.try_get_u64_le()?,
             body_max: bytes.try_get_u32_le()?,
             is_ping: kind == PING,
+            probe: None,
         };
         if header.from.epoch == 0 || header.from.node == header.to.node {
             return Err(FrameError::Invalid("sender"));
@@ -269,6 +311,8 @@ pub(super) const VERSION_BATCH: u8 = 2;
 const PING: u8 = 0;
 const PONG: u8 = 1;
 const FRAGMENT: u8 = 2;
+const PROBE_REQUEST: u8 = 3;
+const PROBE_CONFIRMATION: u8 = 4;
 pub(super) const GREETING: ProtocolId = ProtocolId::new(0x00ff);
 const NO_DEADLINE: u64 = u64::MAX;
 

@@ -34,6 +34,13 @@ pub trait Publisher: Send + Sync + 'static {
 ///
 /// [`ChannelTransport::start`](super::ChannelTransport::start) takes it. Each node's ID must be known in advance. Where
 /// IDs are generated, as `quorate::cluster::Cluster` does, implement [`Publisher`] instead.
+///
+/// # Frame size
+///
+/// Set [`Config::frame_bytes_max`](super::Config::frame_bytes_max) to at most the channel's message limit. Once the sends to
+/// a peer have taken 10 ms without a pause, the transport sends a probe of that size. Messages share frames only after the
+/// peer has confirmed a probe. If the channel refuses, drops or truncates the probe, no message is lost and a warning is
+/// logged. The probe is repeated after one `loss_timeout`, and each further wait is eight times as long.
 #[async_trait]
 pub trait Sender: Send + Sync + 'static {
     /// Sends a frame to the [`Receiver`] of a node. It may wait for room or for an acknowledgement, and may succeed if the
@@ -44,7 +51,8 @@ pub trait Sender: Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// An error is logged and ends the connection to that node. The transport keeps trying to reconnect.
+    /// An error is logged and ends the connection to that node, unless the frame is a probe. The transport keeps trying to
+    /// reconnect.
     async fn send(&self, to: NodeId, frame: Bytes) -> Result<(), Box<dyn Error + Send + Sync>>;
 }
 

@@ -9,15 +9,16 @@ use quorate_core::{BootId, NodeId};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, broadcast};
 use tokio::task::coop::consume_budget;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tracing::warn;
 
 use super::Config;
 use super::connection::{Arrival, Reply, Task};
 use super::envelope::{self, Identity};
-use super::frame::{Fragment, FrameError, Header};
+use super::frame::{Fragment, FrameError, HEADER_BYTES, Header, Probe};
 use super::medium::Route;
 use super::peer::{Context, Kept, Origin, Outgoing, Peer};
+use super::probe::Prober;
 use super::suspended::Suspended;
 use crate::{
     Access, AddressError, Incoming, Message, NodeIdentity, PeerEventSender, Reason, Registry, SendError,
@@ -223,6 +224,8 @@ impl Node {
         }
         // The old connection of a removed peer must not bring it back.
         if header.to.epoch != 0 && header.to.boot == self.context.local.boot {
+            // A peer of a lower level may have given this sender's address as its own, to direct answers there.
+            table.peers.remove(&node);
             return Ok(None);
         }
         if !table.has_room(origin.access, self.context.config.peers_max) {
@@ -244,14 +247,13 @@ impl Node {
         assert!(replaced.is_none_or(|peer| peer.access < access), "only a higher level takes over an ID");
         let wake = Arc::new(Notify::new());
         let writer = Task(self.runtime.spawn(self.clone().write(node, wake.clone())).abort_handle());
-        table.peers.entry(node).or_insert(Peer::new(
-            self.context.clone(),
-            node,
-            address,
-            access,
-            wake,
-            writer,
-        ))
+        let prober = match self.route {
+            Route::ById(_) => Prober::default(),
+            // A `Publisher` must carry full frames.
+            Route::ByAddress(_) => Prober::confirmed(),
+        };
+        let peer = Peer::new(self.context.clone(), node, address, access, prober, wake, writer);
+        table.peers.entry(node).or_insert(peer)
     }
 
     /// Runs a handler in its own task, which the connection aborts if the call is cancelled or the peer is lost.
@@ -283,20 +285,35 @@ impl Node {
     /// Sends one frame at a time. The messages that are queued during a send share the next frame.
     async fn write(self: Arc<Self>, to: NodeId, wake: Arc<Notify>) {
         let mut failures = 0u64;
-        while let Some(next) = self.with_peer(to, Peer::next_frame) {
+        let mut busy_since = Instant::now();
+        loop {
+            let next = self.with_peer(to, |peer| {
+                peer.prober.record_busy(busy_since.elapsed());
+                peer.next_frame()
+            });
+            let Some(next) = next else { return };
             let Some(outgoing) = next else {
                 wake.notified().await;
+                busy_since = Instant::now();
                 continue;
             };
-            if let Err(error) = self.send_frame(to, outgoing).await {
-                failures += 1;
-                if failures.is_power_of_two() {
-                    warn!(node = %self.context.local.node, peer = %to, failures, "{error}; reconnecting");
+            let is_probe = matches!(outgoing.frame.header.probe, Some(Probe::Request { .. }));
+            match self.send_frame(to, outgoing).await {
+                Ok(()) => {}
+                // A probe is outside the sequence, so the connection has no gap.
+                Err(error) if is_probe => {
+                    warn!(node = %self.context.local.node, peer = %to, "{error}; that frame was only a probe");
                 }
-                self.with_peer(to, |peer| {
-                    peer.lose(Reason::Disconnected);
-                    peer.last_error = Some(error);
-                });
+                Err(error) => {
+                    failures += 1;
+                    if failures.is_power_of_two() {
+                        warn!(node = %self.context.local.node, peer = %to, failures, "{error}; reconnecting");
+                    }
+                    self.with_peer(to, |peer| {
+                        peer.lose(Reason::Disconnected);
+                        peer.last_error = Some(error);
+                    });
+                }
             }
             consume_budget().await;
         }
@@ -311,9 +328,12 @@ impl Node {
             Ok(Err(error)) => error.to_string(),
             Err(_) => format!("timed out after {limit:?}"),
         };
-        // The channel has carried the small frames of the handshake before any frame with data.
-        let has_data = !outgoing.frame.fragments.is_empty();
-        let advice = if has_data { " (if that is too large for it, lower `frame_bytes_max`)" } else { "" };
+        // The channel has carried the bare headers of the handshake before any longer frame.
+        let advice = if len > self.route.overhead() + HEADER_BYTES {
+            " (if that is too large for it, lower `frame_bytes_max`)"
+        } else {
+            ""
+        };
         Err(format!("cannot send a frame of {len} bytes on the channel{advice}: {cause}"))
     }
 

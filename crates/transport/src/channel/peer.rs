@@ -11,7 +11,8 @@ use tokio::sync::Notify;
 
 use super::Config;
 use super::connection::{Arrival, Connection, Reply, Task};
-use super::frame::{End, Fragment, Frame, Header};
+use super::frame::{End, Fragment, Frame, Header, Probe};
+use super::probe::Prober;
 use crate::{Access, Message, NodeIdentity, PeerEvent, PeerEventSender, Reason, SendError};
 
 /// What the peers of a node share.
@@ -57,6 +58,7 @@ pub(super) struct Peer {
     pub(super) last_error: Option<String>,
     /// Wakes the writer.
     pub(super) wake: Arc<Notify>,
+    pub(super) prober: Prober,
     context: Arc<Context>,
     node: NodeId,
     /// The address with which the peer was added. A channel that routes by ID ignores it.
@@ -71,6 +73,8 @@ pub(super) struct Peer {
     /// Whether the last frame was a ping.
     has_pinged: bool,
     owes_pong: bool,
+    /// Whether the peer waits for the confirmation of its probe.
+    owes_confirmation: bool,
     _writer: Task,
 }
 
@@ -80,6 +84,7 @@ impl Peer {
         node: NodeId,
         address: Arc<str>,
         access: Access,
+        prober: Prober,
         wake: Arc<Notify>,
         writer: Task,
     ) -> Self {
@@ -90,6 +95,7 @@ impl Peer {
             access,
             last_error: None,
             wake,
+            prober,
             context,
             node,
             address,
@@ -99,6 +105,7 @@ impl Peer {
             ping: Some(End { node, ..End::default() }),
             has_pinged: false,
             owes_pong: false,
+            owes_confirmation: false,
             _writer: writer,
         }
     }
@@ -152,6 +159,7 @@ impl Peer {
             }
         }
         self.ping.get_or_insert(self.remote());
+        self.prober.tick();
         self.wake.notify_one();
     }
 
@@ -166,32 +174,72 @@ impl Peer {
         self.reply_to = None;
         self.ping = None;
         self.owes_pong = false;
+        self.owes_confirmation = false;
     }
 
     pub(super) fn next_frame(&mut self) -> Option<Outgoing> {
+        if let Some(probe) = self.next_probe() {
+            // A probe may be lost, so the pong and the acknowledgement that are owed remain so.
+            let header = Header { probe: Some(probe), ..self.header(self.connection.sent) };
+            return Some(Outgoing {
+                frame: Frame { header, fragments: Vec::new() },
+                address: self.address(),
+            });
+        }
         let config = &self.context.config;
         let offset = self.connection.sent;
         // A ping of version 1 has no room for data, so pings and data take turns.
-        let reads_batches = self.connection.reads_batches;
-        let is_turn_of_ping = self.ping.is_some() && !reads_batches && !self.has_pinged;
-        let fragments = if is_turn_of_ping { Vec::new() } else { self.connection.next_fragments(config) };
-        let ping = if reads_batches || fragments.is_empty() { self.ping.take() } else { None };
+        let may_batch = self.connection.reads_batches && self.prober.is_confirmed();
+        let is_turn_of_ping = self.ping.is_some() && !may_batch && !self.has_pinged;
+        let fragments =
+            if is_turn_of_ping { Vec::new() } else { self.connection.next_fragments(may_batch, config) };
+        let ping = if may_batch || fragments.is_empty() { self.ping.take() } else { None };
         if ping.is_none() && fragments.is_empty() && !self.owes_pong && !self.connection.owes_ack() {
             return None;
         }
         self.has_pinged = ping.is_some();
         // Any frame answers a ping.
         self.owes_pong = false;
-        let header = Header {
-            cluster: config.cluster,
-            from: self.local,
-            to: ping.unwrap_or(self.remote()),
-            offset,
-            ack: self.connection.acknowledge(),
-            body_max: config.body_max as u32,
-            is_ping: ping.is_some(),
-        };
+        self.connection.acknowledge();
+        let header =
+            Header { to: ping.unwrap_or(self.remote()), is_ping: ping.is_some(), ..self.header(offset) };
         Some(Outgoing { frame: Frame { header, fragments }, address: self.address() })
+    }
+
+    fn next_probe(&mut self) -> Option<Probe> {
+        if std::mem::take(&mut self.owes_confirmation) {
+            return Some(Probe::Confirmation);
+        }
+        // The greeting goes first, because it completes the peer's handshake.
+        let has_greeted = self.connection.sent > 0;
+        if !has_greeted || !self.connection.reads_batches || !self.prober.is_due() {
+            return None;
+        }
+        let frame_bytes = self.context.config.frame_bytes_max;
+        if self.prober.has_probed() {
+            tracing::warn!(
+                node = %self.local.node,
+                peer = %self.node,
+                "the channel has not delivered a probe of {frame_bytes} bytes, so each message takes a send of its \
+                 own; lower `frame_bytes_max` to the channel's limit"
+            );
+        }
+        self.prober.record_probe();
+        Some(Probe::Request { frame_bytes })
+    }
+
+    /// The header of a frame of the current connection.
+    fn header(&self, offset: u64) -> Header {
+        Header {
+            cluster: self.context.config.cluster,
+            from: self.local,
+            to: self.remote(),
+            offset,
+            ack: self.connection.received,
+            body_max: self.context.config.body_max as u32,
+            is_ping: false,
+            probe: None,
+        }
     }
 
     pub(super) fn receive(
@@ -222,6 +270,11 @@ impl Peer {
         }
         self.silence = 0;
         self.owes_pong |= header.is_ping;
+        match header.probe {
+            Some(Probe::Request { .. }) => self.owes_confirmation = true,
+            Some(Probe::Confirmation) => self.prober.confirm(),
+            None => {}
+        }
         match self.connection.receive(header, fragment, self.access, &self.context.config) {
             Ok(arrival) => arrival,
             Err(why) => {

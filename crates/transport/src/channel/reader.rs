@@ -65,7 +65,7 @@ impl Reader {
             Content::Frame(frame) => {
                 self.read_frame(frame, Origin { access, reply_to: Some(reply_to) }).await
             }
-            Content::Inquiry(dialled) => self.answer_inquiry(dialled, reply_to, access),
+            Content::Inquiry { nonce } => self.answer_inquiry(nonce, reply_to, access),
             Content::Identity(_) if access < Access::Member => Err(FrameError::Invalid("sender")),
             Content::Identity(identity) => {
                 // An error only means that no dial is waiting.
@@ -92,7 +92,7 @@ impl Reader {
     }
 
     /// Sends the answer from a task of its own, because the reader must not wait for the channel.
-    fn answer_inquiry(&mut self, dialled: Arc<str>, to: Arc<str>, access: Access) -> Result<(), FrameError> {
+    fn answer_inquiry(&mut self, nonce: u64, to: Arc<str>, access: Access) -> Result<(), FrameError> {
         let tasks = if access == Access::Member { &mut self.to_members } else { &mut self.to_clients };
         while tasks.try_join_next().is_some() {}
         if tasks.len() >= INQUIRIES_MAX {
@@ -104,7 +104,7 @@ impl Reader {
                 unreachable!("only a channel with addresses decodes envelopes");
             };
             let own = local.context.local;
-            let identity = Identity { cluster: own.cluster, node: own.node, dialled };
+            let identity = Identity { nonce, cluster: own.cluster, node: own.node };
             let sending = mailbox.send(&to, Content::Identity(identity));
             // The dialling node asks again, and reports a lasting failure.
             if let Ok(Err(error)) = timeout(local.context.config.loss_timeout, sending).await {

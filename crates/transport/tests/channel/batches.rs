@@ -36,20 +36,43 @@ async fn connect(bus: &Bus, adjust: impl FnOnce(&mut Config)) -> ChannelTranspor
     one
 }
 
-#[tokio::test(start_paused = true)]
-async fn concurrent_calls_share_the_frames_of_a_slow_channel() {
-    let bus = slow();
-    let two = bus.start(TWO, |_| {});
-    serve(&two);
-    let one = Arc::new(connect(&bus, |_| {}).await);
+/// How long 256 concurrent calls to node 2 take.
+async fn time_burst(one: &Arc<ChannelTransport>) -> Duration {
     let began = Instant::now();
     let mut calls = JoinSet::new();
     for len in 0..256 {
         let one = one.clone();
-        calls.spawn(async move { assert_eq!(one.call(TWO, message(len)).await.unwrap().len(), len) });
+        calls.spawn(async move {
+            assert_eq!(one.call(TWO, message(len)).await.expect("node 2 echoes").len(), len);
+        });
     }
     calls.join_all().await;
-    assert!(began.elapsed() <= 4 * SEND, "{:?}", began.elapsed());
+    began.elapsed()
+}
+
+#[tokio::test(start_paused = true)]
+async fn concurrent_calls_share_the_frames_of_a_slow_publisher() {
+    let bus = slow();
+    let two = bus.start_at("b", TWO, |_| {});
+    serve(&two);
+    let one = Arc::new(bus.start_at("a", ONE, |_| {}));
+    one.dial("b").await.unwrap();
+    one.call(TWO, message(0)).await.unwrap();
+    let took = time_burst(&one).await;
+    assert!(took <= 4 * SEND, "{took:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn concurrent_calls_share_the_frames_of_a_slow_sender() {
+    let bus = slow();
+    let two = bus.start(TWO, |_| {});
+    serve(&two);
+    let one = Arc::new(connect(&bus, |_| {}).await);
+    // The first burst also waits for the confirmation of the probe.
+    for sends in [5, 4] {
+        let took = time_burst(&one).await;
+        assert!(took <= sends * SEND, "{took:?}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -95,6 +118,63 @@ async fn shared_frames_keep_within_the_limit_and_keep_their_order() {
         assert!(locked(&echo.0).iter().copied().eq(0..1000));
         assert_eq!(one.last_error(TWO), None);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sender_whose_limit_fits_each_message_needs_no_setting() {
+    const LIMIT: usize = 400;
+    let mut refuses = slow();
+    refuses.frame_bytes_max = LIMIT;
+    let drops = slow();
+    drops.filter(|frame| (frame.len() <= LIMIT).then_some(frame));
+    let truncates = slow();
+    truncates.filter(|frame| Some(frame.slice(..LIMIT.min(frame.len()))));
+    for bus in [refuses, drops, truncates] {
+        let two = bus.start(TWO, |_| {});
+        let echo = serve(&two);
+        let one = connect(&bus, |_| {}).await;
+        let mut events = one.events();
+        events.next().await;
+        for number in 1..=2000 {
+            one.try_send(TWO, message(100).on_channel(number)).unwrap();
+        }
+        assert!(timeout(60 * SECOND, events.next()).await.is_err(), "the connection lasts");
+        assert!(locked(&echo.0).iter().copied().eq(0..=2000));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sender_that_keeps_up_gets_no_frame_longer_than_a_message() {
+    let bus = Bus::default();
+    bus.filter(|frame| {
+        assert!(frame.len() <= 208, "a frame has {} bytes", frame.len());
+        Some(frame)
+    });
+    let two = bus.start(TWO, |_| {});
+    let echo = serve(&two);
+    let one = connect(&bus, |_| {}).await;
+    for number in 1..=1000 {
+        one.try_send(TWO, message(100).on_channel(number)).unwrap();
+    }
+    sleep(10 * SECOND).await;
+    assert!(locked(&echo.0).iter().copied().eq(0..=1000));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_probe_is_repeated() {
+    let bus = slow();
+    bus.filter(|frame| (frame.len() < 1000).then_some(frame));
+    let two = bus.start(TWO, |_| {});
+    let echo = serve(&two);
+    let one = connect(&bus, |_| {}).await;
+    sleep(SECOND).await;
+    bus.filter(Some);
+    sleep(3 * SECOND).await;
+    for number in 1..=100 {
+        one.try_send(TWO, message(100).on_channel(number)).unwrap();
+    }
+    sleep(3 * SEND).await;
+    assert_eq!(locked(&echo.0).len(), 101);
 }
 
 #[tokio::test(start_paused = true)]

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use quorate_transport::channel::ChannelTransport;
+use quorate_transport::channel::{ChannelTransport, Publisher, Receiver};
 use quorate_transport::{
-    Access, Body, CallError, Handler, Incoming, Message, NodeId, NodeIdentity, PeerEvent, ProtocolId,
-    SendError, Status, StatusCode, Transport,
+    Access, AddressError, Body, CallError, Handler, Incoming, Message, NodeId, NodeIdentity, PeerEvent,
+    ProtocolId, SendError, Status, StatusCode, Transport,
 };
+use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
 use super::bus::Bus;
@@ -96,6 +97,59 @@ async fn a_member_takes_its_id_from_a_client_that_came_first() {
     sleep(10 * SECOND).await;
     assert_eq!(level(&two).await, "member");
     assert!(client.call(ONE, Message::new(LEVEL, "")).await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_cannot_make_a_member_answer_the_dial_of_another() {
+    let bus = Bus::default();
+    let one = bus.start_at("a", ONE, |_| {});
+    let _two = bus.start_at("b", TWO, |_| {});
+    // The client asks who is at `x`, and gives node 1's address as its own.
+    let mut own_topic = bus.subscribe("x");
+    let readers = with_access(&bus, Access::Read);
+    let client = readers.start_at("c", CLIENT, |_| {});
+    assert!(timeout(SECOND / 10, client.dial("x")).await.is_err());
+    let mut inquiry = own_topic.receive().await.unwrap().to_vec();
+    inquiry[3] = b'a';
+    for member in ["a", "b"] {
+        let misdirect = async {
+            sleep(SECOND / 10).await;
+            readers.publish(member, inquiry.clone().into()).await.unwrap();
+        };
+        let (dialled, ()) = tokio::join!(one.dial("x"), misdirect);
+        let error = dialled.unwrap_err();
+        assert!(matches!(error, AddressError::Unreachable { .. }), "{error}");
+        assert!(error.to_string().contains("no answer"), "{error}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_directs_its_answers_to_a_member_loses_its_connection() {
+    let bus = Bus::default();
+    let one = bus.start_at("a", ONE, |_| {});
+    serve_level(&one);
+    let _two = bus.start_at("b", TWO, |_| {});
+    let client = with_access(&bus, Access::Read).start_at("c", TWO, |_| {});
+    client.dial("a").await.unwrap();
+    bus.filter(|frame| {
+        let mut bytes = frame.to_vec();
+        if bytes[3] == b'c' {
+            bytes[3] = b'b';
+        }
+        Some(bytes.into())
+    });
+    let ask = || client.call(ONE, Message::new(LEVEL, "").within(SECOND / 10));
+    assert!(ask().await.is_err());
+
+    let (tap, mut sent_by_one) = mpsc::unbounded_channel();
+    bus.filter(move |frame| {
+        if frame[3] == b'a' {
+            tap.send(frame.clone()).unwrap();
+        }
+        Some(frame)
+    });
+    assert!(ask().await.is_err());
+    assert!(sent_by_one.try_recv().is_err(), "node 1 sends nothing more on that connection");
 }
 
 #[tokio::test(start_paused = true)]

@@ -76,7 +76,12 @@ async fn envelopes_greetings_and_batches_are_frozen() {
     let bus = Bus::default();
     let (tap, mut frames) = mpsc::unbounded_channel();
     bus.filter(move |frame| {
-        tap.send(hex(&frame)).unwrap();
+        let mut bytes = frame.to_vec();
+        if bytes[1] != 0 {
+            // The nonce is random.
+            bytes[4..12].fill(0xee);
+        }
+        tap.send(hex(&bytes)).unwrap();
         Some(frame)
     });
     let one = bus.start_at("a", ONE, |_| {});
@@ -94,6 +99,28 @@ async fn envelopes_greetings_and_batches_are_frozen() {
     assert!(actual == expected, "the frames are now:\n{}\n", actual.join("\n"));
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_probe_and_its_confirmation_are_frozen() {
+    let mut bus = Bus::default();
+    bus.delay = SECOND / 50;
+    let (tap, mut frames) = mpsc::unbounded_channel();
+    bus.filter(move |frame| {
+        tap.send(frame.clone()).unwrap();
+        Some(frame)
+    });
+    let one = bus.start(ONE, |config| config.frame_bytes_max = 300);
+    let _two = bus.start(TWO, |config| config.frame_bytes_max = 300);
+    one.dial("channel:2").await.unwrap();
+    sleep(SECOND).await;
+
+    let frames: Vec<_> = std::iter::from_fn(|| frames.try_recv().ok()).collect();
+    let probe = frames.iter().find(|frame| frame[..2] == [2, 3]).unwrap();
+    assert_eq!(probe.len(), 300);
+    assert_eq!(hex(&probe[78..82]), "2c010000");
+    let confirmation = frames.iter().find(|frame| frame[..2] == [2, 4]).unwrap();
+    assert_eq!(confirmation.len(), 78);
+}
+
 fn hex(frame: &[u8]) -> String {
     frame.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat()
 }
@@ -101,9 +128,9 @@ fn hex(frame: &[u8]) -> String {
 /// Each begins with the envelope's version, its kind and the return address.
 const ENVELOPES: [&str; 7] = [
     // Node 1 at `a` asks who is at `b`.
-    "81 01 0161 0162",
+    "81 01 0161 eeeeeeeeeeeeeeee",
     // It is node 2 of cluster 1.
-    "81 02 0162 0100000000000000 0200000000000000 0162",
+    "81 02 0162 eeeeeeeeeeeeeeee 0100000000000000 0200000000000000",
     // The handshake.
     "81 00 0161 01 00 0100000000000000 0100000000000000 0100000000000000 0100000000000000 \
      0200000000000000 0000000000000000 0000000000000000 0000000000000000 0000000000000000 00004000",
