@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a failure in a helper fails its test")]
 
+mod by_id;
 mod kinds;
 mod without_dial;
 

@@ -2,6 +2,7 @@ use std::fmt;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures_util::future::select_ok;
 use quorate_core::{Checkable, ClusterId, InvalidConfig, NodeId};
 use quorate_driver::handle::{
     Events, Handle, Observer, Publisher, Replicated, Stop, Task, Unhealthy, UnsafeToStop, Watch,
@@ -9,6 +10,7 @@ use quorate_driver::handle::{
 use quorate_driver::seed::require_dial;
 use quorate_net::Endpoint;
 use quorate_net::tls::Tls;
+use quorate_raft::Seed;
 use quorate_transport::Transport;
 use tokio::time::timeout;
 
@@ -143,6 +145,8 @@ impl Cluster {
     /// # Errors
     ///
     /// As for `start`. Also if `connect` fails, if its transport has other IDs, or if it lacks `dial` and the node has no data.
+    /// On a channel that routes by node ID, an empty node without [`Config::node`] fails unless a node of the seed answers, or
+    /// [`Config::may_bootstrap`] is off.
     pub async fn start_with<F, E>(
         config: Config,
         connect: impl FnOnce(ClusterId, NodeId) -> F,
@@ -177,6 +181,9 @@ impl Cluster {
         // A member may still reach its peers by their IDs and recorded addresses.
         if !directory.has_data().map_err(|error| Error::start("the directory", error))? {
             require_dial(&*transport).map_err(|error| Error::start("the transport", error))?;
+            if config.node.is_none() && config.may_bootstrap {
+                check_generated_id(&*transport, &config.seed).await?;
+            }
         }
         Self::assemble(config, Resources { directory, transport }, None).await
     }
@@ -264,6 +271,32 @@ impl Cluster {
             None => Err(Error::Stopped(self.stopped().await)),
         }
     }
+}
+
+/// Refuses an empty node whose only address is its generated ID, unless it finds a cluster to join. The seed cannot list
+/// such a node, so it would wait for ever.
+async fn check_generated_id(transport: &dyn Transport, seed: &str) -> Result<(), Error> {
+    let names = Seed::new(seed, 1).addresses;
+    // This is the documented address of a `ChannelTransport` that routes by node ID.
+    let own_address = format!("channel:{}", transport.local().node);
+    if transport.advertised_address().as_ref() != Some(&own_address) || names.contains(&own_address) {
+        return Ok(());
+    }
+    for name in &names {
+        // A name that a wrapper resolves may gain this node's address later.
+        if !transport.resolve_seed(name).await.is_ok_and(|addresses| addresses == [name.as_str()]) {
+            return Ok(());
+        }
+    }
+    if !names.is_empty() && select_ok(names.iter().map(|name| transport.dial(name))).await.is_ok() {
+        return Ok(());
+    }
+    let text = format!(
+        "its channel routes by node ID, but this node's ID is generated, and no node of the seed {seed:?} has \
+         answered; set `node` on each node and list `channel:ID` for each, or use `ChannelTransport::start_at`; to \
+         wait for an existing cluster instead, turn `may_bootstrap` off"
+    );
+    Err(Error::start("the transport", text))
 }
 
 async fn open(config: &Config) -> Result<Directory, Error> {

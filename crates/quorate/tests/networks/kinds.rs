@@ -11,7 +11,7 @@ use bytes::Bytes;
 use quorate::net::Endpoint;
 use quorate::net::EndpointConfig;
 use quorate::net::connection::{Accepted, Acceptor, Connector, Stream};
-use quorate::transport::channel::{self, ChannelTransport, Publisher, Receiver};
+use quorate::transport::channel::{self, ChannelTransport, Publisher, Receiver, Sender};
 use quorate::transport::{Access, ClusterId, NodeId, Transport};
 use tokio::sync::mpsc;
 
@@ -51,6 +51,15 @@ impl Network {
             Kind::ByteStream | Kind::NoSelfDial => Arc::new(self.listen(cluster, node, address)),
             Kind::SlowSends | Kind::SmallFrames => Arc::new(self.subscribe(cluster, node, address)),
         }
+    }
+
+    /// Joins a channel that routes by node ID.
+    pub(super) fn join_by_id(&self, cluster: ClusterId, node: NodeId) -> Arc<dyn Transport> {
+        let (topic, frames) = mpsc::unbounded_channel();
+        self.topics.lock().unwrap().insert(node.to_string(), topic);
+        let subscription = Subscription { frames, access: Access::Member };
+        let config = channel::Config::new(cluster, node);
+        Arc::new(ChannelTransport::start(config, self.clone(), subscription).unwrap())
     }
 
     fn listen(&self, cluster: ClusterId, node: NodeId, address: &str) -> Endpoint {
@@ -128,6 +137,13 @@ impl Publisher for Network {
             let _ = topic.send(Delivery { frame, access: self.access });
         }
         Ok(())
+    }
+}
+
+#[async_trait]
+impl Sender for Network {
+    async fn send(&self, to: NodeId, frame: Bytes) -> Result<(), Box<dyn Error + Send + Sync>> {
+        self.publish(&to.to_string(), frame).await
     }
 }
 
