@@ -1,3 +1,5 @@
+//! The access levels of members and clients.
+
 use std::fmt;
 
 use crate::{Status, StatusCode};

@@ -1,3 +1,5 @@
+//! The error of the methods that take a peer's address.
+
 use std::error::Error as StdError;
 
 use quorate_core::Outcome;

@@ -1,3 +1,5 @@
+//! The payload of an outgoing message, as chunks that are not copied.
+
 use std::fmt;
 
 use bytes::{Bytes, BytesMut};
@@ -22,6 +24,7 @@ use bytes::{Bytes, BytesMut};
 #[doc(alias = "payload")]
 #[derive(Clone, Default)]
 pub struct Body {
+    /// The first chunk. It is empty only if the body is.
     head: Bytes,
     rest: Vec<Bytes>,
     len: usize,
@@ -67,7 +70,8 @@ impl Body {
 
     /// Iterates over the chunks in order. No chunk is empty.
     pub fn chunks(&self) -> impl Iterator<Item = &Bytes> {
-        Some(&self.head).filter(|head| !head.is_empty()).into_iter().chain(&self.rest)
+        let head = if self.head.is_empty() { None } else { Some(&self.head) };
+        head.into_iter().chain(&self.rest)
     }
 
     /// Returns the body as contiguous bytes. Copies only if there are several chunks.

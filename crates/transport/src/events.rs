@@ -1,3 +1,5 @@
+//! Peer connectivity events: the subscription, and the sender that a transport owns.
+
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
@@ -60,16 +62,17 @@ pub enum PeerEvent {
 /// Events are hints. Do not base safety on them: a peer may fail before its `Up` is read.
 #[derive(Debug)]
 pub struct PeerEvents {
-    present: VecDeque<PeerEvent>,
+    /// The state at the time of subscribing, as far as it is unread.
+    current: VecDeque<PeerEvent>,
     changes: Option<broadcast::Receiver<PeerEvent>>,
     /// Used to resubscribe after lagging.
-    told: Weak<Told>,
+    shared: Weak<Shared>,
 }
 
 impl PeerEvents {
     /// Returns an empty subscription, for transports that do not track connectivity.
     pub const fn none() -> Self {
-        Self { present: VecDeque::new(), changes: None, told: Weak::new() }
+        Self { current: VecDeque::new(), changes: None, shared: Weak::new() }
     }
 
     /// Waits for the next event. Returns `None` after the transport is dropped.
@@ -78,14 +81,14 @@ impl PeerEvents {
     ///
     /// Dropping the future loses no event.
     pub async fn next(&mut self) -> Option<PeerEvent> {
-        if let Some(event) = self.present.pop_front() {
+        if let Some(event) = self.current.pop_front() {
             return Some(event);
         }
         match self.changes.as_mut()?.recv().await {
             Ok(event) => Some(event),
             Err(broadcast::error::RecvError::Lagged(count)) => {
-                if let Some(told) = self.told.upgrade() {
-                    *self = told.listen();
+                if let Some(shared) = self.shared.upgrade() {
+                    *self = shared.listen();
                 }
                 Some(PeerEvent::Missed { count })
             }
@@ -99,33 +102,35 @@ impl PeerEvents {
 
 /// Broadcasts [`PeerEvent`]s, for transport implementers. Clones share the subscribers.
 #[derive(Clone, Debug)]
-pub struct PeerEventSender(Arc<Told>);
+pub struct PeerEventSender(Arc<Shared>);
 
 #[derive(Debug)]
-struct Told {
+struct Shared {
     changes: broadcast::Sender<PeerEvent>,
     /// The latest event of each connected or rejected peer. Locked while emitting, so that a new subscriber sees each
     /// change exactly once.
-    present: Mutex<BTreeMap<NodeId, PeerEvent>>,
+    current: Mutex<BTreeMap<NodeId, PeerEvent>>,
 }
 
 impl PeerEventSender {
     /// Creates a sender that buffers `capacity` events for slow subscribers. The capacity is clamped to 1..=65,536.
     pub fn new(capacity: usize) -> Self {
         let changes = broadcast::Sender::new(capacity.clamp(1, 1 << 16));
-        Self(Arc::new(Told { changes, present: Mutex::default() }))
+        Self(Arc::new(Shared { changes, current: Mutex::default() }))
     }
 
     /// Emits an event and records the peer's state for future subscribers. Does not wait for subscribers.
     #[doc(alias = "emit")]
     pub fn tell(&self, event: PeerEvent) {
-        let mut present = self.0.lock();
+        let mut current = self.0.lock();
         match event {
-            PeerEvent::Up { peer } => drop(present.insert(peer.node, event)),
-            PeerEvent::Refused { node, .. } => drop(present.insert(node, event)),
+            PeerEvent::Up { peer: NodeIdentity { node, .. } } | PeerEvent::Refused { node, .. } => {
+                current.insert(node, event);
+            }
             PeerEvent::Down { peer, .. } => {
-                if present.get(&peer.node) == Some(&PeerEvent::Up { peer }) {
-                    present.remove(&peer.node);
+                // The `Down` of an old incarnation must not remove the `Up` of a new one.
+                if current.get(&peer.node) == Some(&PeerEvent::Up { peer }) {
+                    current.remove(&peer.node);
                 }
             }
             PeerEvent::Missed { .. } => {}
@@ -136,9 +141,9 @@ impl PeerEventSender {
 
     /// Clears a recorded rejection without emitting an event. Call it when the peer becomes unreachable or is removed.
     pub fn forget_refusal(&self, node: NodeId) {
-        let mut present = self.0.lock();
-        if matches!(present.get(&node), Some(PeerEvent::Refused { .. })) {
-            present.remove(&node);
+        let mut current = self.0.lock();
+        if matches!(current.get(&node), Some(PeerEvent::Refused { .. })) {
+            current.remove(&node);
         }
     }
 
@@ -149,17 +154,17 @@ impl PeerEventSender {
     }
 }
 
-impl Told {
+impl Shared {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, PeerEvent>> {
-        self.present.lock().unwrap_or_else(PoisonError::into_inner)
+        self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn listen(self: &Arc<Self>) -> PeerEvents {
-        let present = self.lock();
+        let current = self.lock();
         PeerEvents {
-            present: present.values().copied().collect(),
+            current: current.values().copied().collect(),
             changes: Some(self.changes.subscribe()),
-            told: Arc::downgrade(self),
+            shared: Arc::downgrade(self),
         }
     }
 }

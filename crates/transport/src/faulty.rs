@@ -1,7 +1,7 @@
 //! Fault injection for any transport.
 
 mod calls;
-mod fate;
+mod chosen;
 mod faults;
 mod inbound;
 mod link;
@@ -156,7 +156,7 @@ impl Transport for Faulty {
         if no_time || self.is_refused(to, &message) {
             return self.shared.inner.call(to, message).await;
         }
-        self.ask(to, message).await
+        self.call_with_faults(to, message).await
     }
 
     fn register(

@@ -1,3 +1,5 @@
+//! The receiving side of a protocol.
+
 use std::time::Duration;
 
 use async_trait::async_trait;

@@ -1,3 +1,5 @@
+//! The in-process message envelope, which tracks one call from its queue to its response.
+
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -68,7 +70,7 @@ impl Letter {
         }
         let expires = expiry(&message);
         let (answer, answered) = oneshot::channel();
-        let sent = Sent::default();
+        let sent = SendState::default();
         let pending = Pending { answer: Some(answer), sent: sent.clone() };
         Ok((Self { message, expires, pending: Some(pending) }, Reply { answered, expires, sent }))
     }
@@ -102,8 +104,10 @@ impl Letter {
         let now = Instant::now();
         let Self { message, expires, mut pending } = self;
         if expires.is_some_and(|expires| expires <= now) {
-            if let Some(pending) = pending.as_mut().filter(|pending| pending.sent.withdraw()) {
-                pending.finish(Err(CallError::DeadlineExceeded { sent: false }));
+            if let Some(pending) = &mut pending {
+                if pending.sent.withdraw() {
+                    pending.finish(Err(CallError::DeadlineExceeded { sent: false }));
+                }
             }
             return None;
         }
@@ -113,6 +117,7 @@ impl Letter {
             registry.deliver(from, incoming);
             return None;
         };
+        // A caller that has timed out reports "not sent", so the handler may start only if this wins the race.
         if pending.is_cancelled() || !pending.sent.mark() {
             return None;
         }
@@ -153,7 +158,7 @@ impl Answered {
 pub struct Reply {
     answered: oneshot::Receiver<Result<Bytes, CallError>>,
     expires: Option<Instant>,
-    sent: Sent,
+    sent: SendState,
 }
 
 impl Reply {
@@ -182,7 +187,7 @@ impl Reply {
 #[derive(Debug)]
 struct Pending {
     answer: Option<oneshot::Sender<Result<Bytes, CallError>>>,
-    sent: Sent,
+    sent: SendState,
 }
 
 impl Pending {
@@ -207,7 +212,7 @@ impl Pending {
 
 impl Drop for Pending {
     fn drop(&mut self) {
-        self.finish(Err(if self.sent.get() {
+        self.finish(Err(if self.sent.is_sent() {
             CallError::Indeterminate(Reason::Disconnected)
         } else {
             CallError::NotSent(Reason::Disconnected)
@@ -217,9 +222,9 @@ impl Drop for Pending {
 
 /// Decides atomically whether a queued call is dispatched or withdrawn.
 #[derive(Clone, Debug, Default)]
-struct Sent(Arc<AtomicU8>);
+struct SendState(Arc<AtomicU8>);
 
-impl Sent {
+impl SendState {
     /// Marks the call as sent. Returns false if it was withdrawn.
     fn mark(&self) -> bool {
         self.0.compare_exchange(QUEUED, SENT, Ordering::AcqRel, Ordering::Acquire).is_ok()
@@ -233,7 +238,7 @@ impl Sent {
         }
     }
 
-    fn get(&self) -> bool {
+    fn is_sent(&self) -> bool {
         self.0.load(Ordering::Acquire) == SENT
     }
 }

@@ -1,3 +1,5 @@
+//! An outgoing message, and the IDs and lanes that route it.
+
 use std::fmt;
 use std::time::Duration;
 

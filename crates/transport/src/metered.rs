@@ -1,3 +1,5 @@
+//! A transport wrapper that records metrics.
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
@@ -95,11 +97,11 @@ impl Transport for Metered {
     async fn call(&self, to: NodeId, message: Message) -> Result<Bytes, CallError> {
         let lane = message.lane;
         let len = message.body.len();
-        let mut timed = Timed::start(self.meters.of(to));
+        let mut timer = CallTimer::start(self.meters.of(to));
         let ended = self.inner.call(to, message).await;
-        timed.result = result(&ended);
+        timer.result = result(&ended);
         if !matches!(ended, Err(CallError::NotSent(_) | CallError::TooLarge { .. })) {
-            timed.meter.bytes_sent[lane.index()].increment(len as u64);
+            timer.meter.bytes_sent[lane.index()].increment(len as u64);
         }
         ended
     }
@@ -151,7 +153,7 @@ impl Handler for MeteredHandler {
     async fn on_call(&self, from: NodeIdentity, call: Incoming) -> Result<Body, Status> {
         let meter = self.meters.of(from.node);
         meter.bytes_received[call.lane.index()].increment(call.body.len() as u64);
-        let _counted = Counted::new(meter.answering.clone());
+        let _answering = GaugeGuard::new(meter.answering.clone());
         self.handler.on_call(from, call).await
     }
 }
@@ -198,7 +200,9 @@ impl Meters {
     /// Marks all peers as down until their next `Up` event.
     fn all_down(&self) {
         let peers = self.peers.read().unwrap_or_else(PoisonError::into_inner);
-        peers.values().for_each(|meter| meter.up.set(0.0));
+        for meter in peers.values() {
+            meter.up.set(0.0);
+        }
     }
 
     fn unknown(&self) -> Arc<Meter> {
@@ -251,37 +255,37 @@ impl Meter {
 }
 
 /// Counts a call as in flight until it ends or is dropped.
-struct Counted(Gauge);
+struct GaugeGuard(Gauge);
 
-impl Counted {
+impl GaugeGuard {
     fn new(gauge: Gauge) -> Self {
         gauge.increment(1.0);
         Self(gauge)
     }
 }
 
-impl Drop for Counted {
+impl Drop for GaugeGuard {
     fn drop(&mut self) {
         self.0.decrement(1.0);
     }
 }
 
 /// Measures a call's duration, however it ends.
-struct Timed {
+struct CallTimer {
     meter: Arc<Meter>,
     began: Instant,
     result: &'static str,
-    _counted: Counted,
+    _in_flight: GaugeGuard,
 }
 
-impl Timed {
+impl CallTimer {
     fn start(meter: Arc<Meter>) -> Self {
-        let counted = Counted::new(meter.in_flight.clone());
-        Self { meter, began: Instant::now(), result: "cancelled", _counted: counted }
+        let in_flight = GaugeGuard::new(meter.in_flight.clone());
+        Self { meter, began: Instant::now(), result: "cancelled", _in_flight: in_flight }
     }
 }
 
-impl Drop for Timed {
+impl Drop for CallTimer {
     fn drop(&mut self) {
         self.meter.seconds(self.result).record(self.began.elapsed().as_secs_f64());
     }

@@ -1,3 +1,5 @@
+//! The table that dispatches incoming messages and calls to their handlers.
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::future::{Future, poll_fn};
@@ -86,7 +88,7 @@ struct Table {
 
 struct Entry {
     handler: Arc<dyn Handler>,
-    /// The handler's answer, so that its code never runs under the lock.
+    /// A copy of [`Handler::needs_task`], so that the handler's code never runs under the lock.
     needs_task: bool,
     /// Calls in progress, each of which holds one [`Permit`].
     calls: AtomicUsize,
@@ -136,9 +138,10 @@ impl Registry {
 
     /// Dispatches a one-way message, or drops it if the protocol has no handler that accepts its sender.
     pub fn deliver(&self, from: NodeIdentity, message: Incoming) {
-        let Some(entry) = self.entry(message.protocol).filter(|entry| entry.admits(message.access)) else {
+        let Some(entry) = self.entry(message.protocol) else { return };
+        if !entry.admits(message.access) {
             return;
-        };
+        }
         // The handler is responsible for its own state after a panic. The panic hook has already reported it.
         let _ = catch_unwind(AssertUnwindSafe(|| entry.handler.on_message(from, message)));
     }

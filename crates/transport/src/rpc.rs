@@ -1,3 +1,5 @@
+//! Typed calls on top of [`Transport::call`].
+
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;

@@ -1,3 +1,5 @@
+//! A transport wrapper that records `tracing` spans and events.
+
 use std::fmt;
 use std::sync::Arc;
 

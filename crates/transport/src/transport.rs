@@ -1,3 +1,5 @@
+//! The [`Transport`] trait, and the contract that each implementation keeps.
+
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};

@@ -16,12 +16,13 @@ pub(super) type Reply = oneshot::Sender<Result<Bytes, CallError>>;
 
 #[derive(Default)]
 pub(super) struct Connection {
-    /// The peer's end and its body limit, once the handshake is complete.
-    pub(super) remote: Option<(End, usize)>,
+    /// `None` until the handshake is complete.
+    pub(super) remote: Option<Remote>,
     /// Whether the peer's greeting has said that it reads frames with several fragments.
     pub(super) reads_batches: bool,
     outboxes: [Outbox; 3],
     turns: Turns,
+    /// For each lane, the packet that is being reassembled.
     partial: [Option<(Head, BytesMut)>; 3],
     calls: BTreeMap<u64, Call>,
     answers: BTreeMap<u64, Answer>,
@@ -33,6 +34,13 @@ pub(super) struct Connection {
     pub(super) received: u64,
     /// How much of `received` this node has acknowledged.
     reported: u64,
+}
+
+/// What the handshake has shown of the peer.
+#[derive(Clone, Copy)]
+pub(super) struct Remote {
+    pub(super) end: End,
+    pub(super) body_max: usize,
 }
 
 /// An outgoing call. Its ID is also the ticket of its request.
@@ -76,10 +84,13 @@ impl Connection {
             return Err(SendError::Full(message));
         }
         let Message { protocol, channel, lane, deadline, body } = message;
-        let (kind, call) = if reply.is_some() { (Kind::Request, ticket) } else { (Kind::Message, 0) };
-        let head = Head { kind, call, protocol, channel, deadline: None };
+        let mut head = Head { kind: Kind::Message, call: 0, protocol, channel, deadline: None };
+        if let Some(reply) = reply {
+            head.kind = Kind::Request;
+            head.call = ticket;
+            self.calls.insert(ticket, Call { lane, is_sent: false, reply });
+        }
         outbox.push(ticket, Packet { head, expires: expiry(deadline), body });
-        self.calls.extend(reply.map(|reply| (ticket, Call { lane, is_sent: false, reply })));
         Ok(())
     }
 
@@ -153,6 +164,7 @@ impl Connection {
 
     /// Takes a lane's next fragment, if the window has room.
     fn next_fragment(&mut self, lane: Lane, len_max: usize, config: &Config) -> Option<Fragment> {
+        debug_assert!(self.acked <= self.sent, "`receive` refuses an acknowledgement of unsent data");
         if self.sent - self.acked >= WINDOW_BYTES {
             return None;
         }
@@ -165,8 +177,14 @@ impl Connection {
                 Kind::Request if len > max => {
                     end_call(&mut self.calls, id, Err(CallError::TooLarge { len, max }))
                 }
-                Kind::Request => drop(self.calls.entry(id).and_modify(|call| call.is_sent = true)),
-                Kind::Response | Kind::Status => drop(self.answers.remove(&id)),
+                Kind::Request => {
+                    if let Some(call) = self.calls.get_mut(&id) {
+                        call.is_sent = true;
+                    }
+                }
+                Kind::Response | Kind::Status => {
+                    self.answers.remove(&id);
+                }
                 Kind::Message | Kind::Cancel => {}
             }
             len <= max
@@ -276,7 +294,10 @@ impl Connection {
     }
 
     fn body_max(&self, config: &Config) -> usize {
-        self.remote.map_or(config.body_max, |(_, theirs)| config.body_max.min(theirs))
+        match self.remote {
+            Some(remote) => config.body_max.min(remote.body_max),
+            None => config.body_max,
+        }
     }
 }
 

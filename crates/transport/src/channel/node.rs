@@ -96,6 +96,7 @@ impl Node {
             return peer.send(message, reply);
         }
         let Some(address) = table.suspended.remove(to) else { return Err(SendError::UnknownPeer(message)) };
+        // The peer stays suspended, as the most recently used one.
         table.suspended.insert(to, address.clone());
         self.insert(table, to, address, Access::Member).send(message, reply)
     }

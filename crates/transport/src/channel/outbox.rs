@@ -16,8 +16,8 @@ pub(super) struct Outbox {
     packets: BTreeMap<u64, Packet>,
     /// Cancellations follow their request on its lane, but overtake the queue. That also bounds their number.
     cancels: VecDeque<u64>,
-    /// The packet in transmission: its head until that is sent, and the rest of its body.
-    current: Option<(Option<Head>, Bytes)>,
+    current: Option<Unsent>,
+    /// The messages and requests of this node, which `has_room` limits.
     own: Load,
     responses: Load,
 }
@@ -26,6 +26,13 @@ pub(super) struct Packet {
     pub(super) head: Head,
     pub(super) expires: Option<Instant>,
     pub(super) body: Body,
+}
+
+/// What remains of the packet in transmission.
+struct Unsent {
+    /// `None` once the first fragment is sent.
+    head: Option<Head>,
+    rest: Bytes,
 }
 
 #[derive(Default)]
@@ -77,19 +84,23 @@ impl Outbox {
     ) -> Option<Fragment> {
         while self.current.is_none() {
             if let Some(call) = self.cancels.pop_front() {
-                self.current = Some((Some(Head::of_call(Kind::Cancel, call)), Bytes::new()));
+                self.current =
+                    Some(Unsent { head: Some(Head::of_call(Kind::Cancel, call)), rest: Bytes::new() });
                 break;
             }
             let packet = self.remove(*self.packets.first_key_value()?.0)?;
             let deadline = packet.expires.map(|expires| expires.saturating_duration_since(Instant::now()));
             if deadline != Some(Duration::ZERO) && start(&packet) {
-                self.current = Some((Some(Head { deadline, ..packet.head }), packet.body.into_bytes()));
+                let head = Head { deadline, ..packet.head };
+                self.current = Some(Unsent { head: Some(head), rest: packet.body.into_bytes() });
             }
         }
-        let (head, mut rest) = self.current.take()?;
+        let Unsent { head, mut rest } = self.current.take()?;
         let payload = rest.split_to(len_max.min(rest.len()));
         let is_last = rest.is_empty();
-        self.current = (!is_last).then_some((None, rest));
+        if !is_last {
+            self.current = Some(Unsent { head: None, rest });
+        }
         Some(Fragment { lane, head, is_last, payload })
     }
 

@@ -10,7 +10,7 @@ use quorate_core::NodeId;
 use tokio::sync::Notify;
 
 use super::Config;
-use super::connection::{Arrival, Connection, Reply, Task};
+use super::connection::{Arrival, Connection, Remote, Reply, Task};
 use super::frame::{End, Fragment, Frame, Header, Probe};
 use super::probe::Prober;
 use crate::{Access, Message, NodeIdentity, PeerEvent, PeerEventSender, Reason, SendError};
@@ -147,7 +147,9 @@ impl Peer {
     }
 
     pub(super) fn cancel(&mut self, call: u64) -> Option<bool> {
-        self.connection.cancel(call).inspect(|_| self.wake.notify_one())
+        let was_sent = self.connection.cancel(call)?;
+        self.wake.notify_one();
+        Some(was_sent)
     }
 
     /// Sends a heartbeat. Counting ticks instead of time keeps a local pause from looking like a silent peer.
@@ -165,8 +167,8 @@ impl Peer {
 
     /// Drops the connection, and refuses messages until there is a new one.
     pub(super) fn lose(&mut self, why: Reason) {
-        if let Some((remote, _)) = self.connection.remote {
-            self.emit(PeerEvent::Down { peer: self.identity(remote), why });
+        if let Some(remote) = self.connection.remote {
+            self.emit(PeerEvent::Down { peer: self.identity(remote.end), why });
         }
         std::mem::take(&mut self.connection).close(why);
         self.local.epoch = self.context.next_number();
@@ -242,6 +244,7 @@ impl Peer {
         }
     }
 
+    /// Advances the handshake, and passes a frame of the current connection to it.
     pub(super) fn receive(
         &mut self,
         header: &Header,
@@ -250,20 +253,21 @@ impl Peer {
     ) -> Option<Arrival> {
         assert_eq!(origin.access, self.access, "a connection has one access level");
         self.wake.notify_one();
-        match self.connection.remote {
-            Some((remote, _)) if remote.boot != header.from.boot => self.reconnect(Reason::PeerRestarted),
-            Some((remote, _)) if remote.epoch < header.from.epoch => self.reconnect(Reason::Disconnected),
+        match self.connection.remote.map(|remote| remote.end) {
+            Some(remote) if remote.boot != header.from.boot => self.reconnect(Reason::PeerRestarted),
+            Some(remote) if remote.epoch < header.from.epoch => self.reconnect(Reason::Disconnected),
             // Sent before this connection was made.
-            Some((remote, _)) if remote != header.from || header.to != self.local => return None,
+            Some(remote) if remote != header.from || header.to != self.local => return None,
             _ => {}
         }
         self.reply_to.clone_from(&origin.reply_to);
+        // A frame that does not name this node's current end may be a replay. The ping tells its sender that end.
         if header.to != self.local {
             self.ping = Some(header.from);
             return None;
         }
         if self.connection.remote.is_none() {
-            self.connection.remote = Some((header.from, header.body_max as usize));
+            self.connection.remote = Some(Remote { end: header.from, body_max: header.body_max as usize });
             self.emit(PeerEvent::Up { peer: self.identity(header.from) });
             // The greeting completes the peer's handshake.
             self.ping = None;
@@ -300,7 +304,10 @@ impl Peer {
     }
 
     fn remote(&self) -> End {
-        self.connection.remote.map_or(End { node: self.node, ..End::default() }, |(remote, _)| remote)
+        match self.connection.remote {
+            Some(remote) => remote.end,
+            None => End { node: self.node, ..End::default() },
+        }
     }
 
     fn identity(&self, end: End) -> NodeIdentity {

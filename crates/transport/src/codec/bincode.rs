@@ -1,10 +1,12 @@
+//! The default codec. No other file uses the bincode crate.
+
 use std::marker::PhantomData;
 
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::guard::{DEPTH_MAX, Guard, Watch};
+use super::guard::{DEPTH_MAX, DecodeState, Guard};
 use super::skipped::skipped_field;
 use super::{Codec, CodecError};
 
@@ -54,9 +56,9 @@ impl Bincode {
         depth_max: usize,
     ) -> Result<T, CodecError> {
         self.check(bytes.len())?;
-        let mut watch = Watch::new(bytes.len());
-        watch.depth_max = depth_max.max(DEPTH_MAX);
-        let seed = Guard(PhantomData::<T>, &watch);
+        let mut state = DecodeState::new(bytes.len());
+        state.depth_max = depth_max.max(DEPTH_MAX);
+        let seed = Guard::new(PhantomData::<T>, &state);
         let (value, used) = ::bincode::serde::seed_decode_from_slice(seed, bytes, Self::config())
             .map_err(|error| match error {
                 ::bincode::error::DecodeError::UnexpectedEnd { .. } => {

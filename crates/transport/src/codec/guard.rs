@@ -9,7 +9,7 @@ use serde::de::{
 };
 
 /// The state of one decoding.
-pub(super) struct Watch {
+pub(super) struct DecodeState {
     /// Counts values that consumed input. An unchanged count means that no byte was read.
     read: Cell<u64>,
     depth: Cell<usize>,
@@ -32,7 +32,7 @@ pub(super) enum Mode {
     VarintContinuation,
 }
 
-impl Watch {
+impl DecodeState {
     pub(super) fn new(len: usize) -> Self {
         Self {
             read: Cell::new(0),
@@ -43,7 +43,7 @@ impl Watch {
         }
     }
 
-    fn value(&self, mode: Mode) {
+    fn begin_value(&self, mode: Mode) {
         self.read.set(self.read.get() + 1);
         self.mode.set(mode);
     }
@@ -67,13 +67,23 @@ impl Drop for Level<'_> {
 }
 
 /// Applies the limits to a serde deserializer, visitor or accessor.
-pub(super) struct Guard<'w, T>(pub(super) T, pub(super) &'w Watch);
+pub(super) struct Guard<'w, T> {
+    inner: T,
+    state: &'w DecodeState,
+}
+
+impl<'w, T> Guard<'w, T> {
+    #[inline]
+    pub(super) fn new(inner: T, state: &'w DecodeState) -> Self {
+        Self { inner, state }
+    }
+}
 
 macro_rules! values {
     ($($method:ident $mode:ident),* $(,)?) => {
         $(fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
-            self.1.value(Mode::$mode);
-            self.0.$method(Guard(visitor, self.1))
+            self.state.begin_value(Mode::$mode);
+            self.inner.$method(Guard::new(visitor, self.state))
         })*
     };
 }
@@ -103,7 +113,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Guard<'_, D> {
     }
 
     fn deserialize_unit<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
-        self.0.deserialize_unit(Guard(visitor, self.1))
+        self.inner.deserialize_unit(Guard::new(visitor, self.state))
     }
 
     fn deserialize_unit_struct<V: Visitor<'de>>(
@@ -111,7 +121,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Guard<'_, D> {
         name: &'static str,
         visitor: V,
     ) -> Result<V::Value, D::Error> {
-        self.0.deserialize_unit_struct(name, Guard(visitor, self.1))
+        self.inner.deserialize_unit_struct(name, Guard::new(visitor, self.state))
     }
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(
@@ -119,11 +129,11 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Guard<'_, D> {
         name: &'static str,
         visitor: V,
     ) -> Result<V::Value, D::Error> {
-        self.0.deserialize_newtype_struct(name, Guard(visitor, self.1))
+        self.inner.deserialize_newtype_struct(name, Guard::new(visitor, self.state))
     }
 
     fn deserialize_tuple<V: Visitor<'de>>(self, len: usize, visitor: V) -> Result<V::Value, D::Error> {
-        self.0.deserialize_tuple(len, Fixed(visitor, self.1))
+        self.inner.deserialize_tuple(len, Fixed { inner: visitor, state: self.state })
     }
 
     fn deserialize_tuple_struct<V: Visitor<'de>>(
@@ -132,7 +142,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Guard<'_, D> {
         len: usize,
         visitor: V,
     ) -> Result<V::Value, D::Error> {
-        self.0.deserialize_tuple_struct(name, len, Fixed(visitor, self.1))
+        self.inner.deserialize_tuple_struct(name, len, Fixed { inner: visitor, state: self.state })
     }
 
     fn deserialize_struct<V: Visitor<'de>>(
@@ -141,7 +151,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Guard<'_, D> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, D::Error> {
-        self.0.deserialize_struct(name, fields, Fixed(visitor, self.1))
+        self.inner.deserialize_struct(name, fields, Fixed { inner: visitor, state: self.state })
     }
 
     fn deserialize_enum<V: Visitor<'de>>(
@@ -150,19 +160,19 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Guard<'_, D> {
         variants: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, D::Error> {
-        self.1.value(Mode::Varint);
-        self.0.deserialize_enum(name, variants, Guard(visitor, self.1))
+        self.state.begin_value(Mode::Varint);
+        self.inner.deserialize_enum(name, variants, Guard::new(visitor, self.state))
     }
 
     fn is_human_readable(&self) -> bool {
-        self.0.is_human_readable()
+        self.inner.is_human_readable()
     }
 }
 
 macro_rules! visits {
     ($($method:ident $type:ty),* $(,)?) => {
         $(fn $method<E: Error>(self, value: $type) -> Result<V::Value, E> {
-            self.0.$method(value)
+            self.inner.$method(value)
         })*
     };
 }
@@ -171,7 +181,7 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Guard<'_, V> {
     type Value = V::Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.expecting(f)
+        self.inner.expecting(f)
     }
 
     visits! {
@@ -182,36 +192,36 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Guard<'_, V> {
     }
 
     fn visit_none<E: Error>(self) -> Result<V::Value, E> {
-        self.0.visit_none()
+        self.inner.visit_none()
     }
 
     fn visit_unit<E: Error>(self) -> Result<V::Value, E> {
-        self.0.visit_unit()
+        self.inner.visit_unit()
     }
 
     fn visit_some<D: Deserializer<'de>>(self, inner: D) -> Result<V::Value, D::Error> {
-        let _level = self.1.deeper()?;
-        self.0.visit_some(Guard(inner, self.1))
+        let _level = self.state.deeper()?;
+        self.inner.visit_some(Guard::new(inner, self.state))
     }
 
     fn visit_newtype_struct<D: Deserializer<'de>>(self, inner: D) -> Result<V::Value, D::Error> {
-        let _level = self.1.deeper()?;
-        self.0.visit_newtype_struct(Guard(inner, self.1))
+        let _level = self.state.deeper()?;
+        self.inner.visit_newtype_struct(Guard::new(inner, self.state))
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, inner: A) -> Result<V::Value, A::Error> {
-        let _level = self.1.deeper()?;
-        self.0.visit_seq(Guard(inner, self.1))
+        let _level = self.state.deeper()?;
+        self.inner.visit_seq(Guard::new(inner, self.state))
     }
 
     fn visit_map<A: MapAccess<'de>>(self, inner: A) -> Result<V::Value, A::Error> {
-        let _level = self.1.deeper()?;
-        self.0.visit_map(Guard(inner, self.1))
+        let _level = self.state.deeper()?;
+        self.inner.visit_map(Guard::new(inner, self.state))
     }
 
     fn visit_enum<A: EnumAccess<'de>>(self, inner: A) -> Result<V::Value, A::Error> {
-        let _level = self.1.deeper()?;
-        self.0.visit_enum(Guard(inner, self.1))
+        let _level = self.state.deeper()?;
+        self.inner.visit_enum(Guard::new(inner, self.state))
     }
 }
 
@@ -219,13 +229,13 @@ impl<'de, T: DeserializeSeed<'de>> DeserializeSeed<'de> for Guard<'_, T> {
     type Value = T::Value;
 
     fn deserialize<D: Deserializer<'de>>(self, inner: D) -> Result<T::Value, D::Error> {
-        self.0.deserialize(Guard(inner, self.1))
+        self.inner.deserialize(Guard::new(inner, self.state))
     }
 }
 
 /// Rejects a collection element that consumed no input.
-fn element<T, E: Error>(watch: &Watch, read: u64, element: Option<T>) -> Result<Option<T>, E> {
-    if element.is_some() && watch.read.get() == read {
+fn element<T, E: Error>(state: &DecodeState, read: u64, element: Option<T>) -> Result<Option<T>, E> {
+    if element.is_some() && state.read.get() == read {
         return Err(E::custom("collections of zero-sized values are not supported"));
     }
     Ok(element)
@@ -235,12 +245,12 @@ impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Guard<'_, A> {
     type Error = A::Error;
 
     fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, A::Error> {
-        let read = self.1.read.get();
-        element(self.1, read, self.0.next_element_seed(Guard(seed, self.1))?)
+        let read = self.state.read.get();
+        element(self.state, read, self.inner.next_element_seed(Guard::new(seed, self.state))?)
     }
 
     fn size_hint(&self) -> Option<usize> {
-        self.0.size_hint().map(|hint| hint.min(self.1.len))
+        self.inner.size_hint().map(|hint| hint.min(self.state.len))
     }
 }
 
@@ -248,16 +258,16 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Guard<'_, A> {
     type Error = A::Error;
 
     fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, A::Error> {
-        let read = self.1.read.get();
-        element(self.1, read, self.0.next_key_seed(Guard(seed, self.1))?)
+        let read = self.state.read.get();
+        element(self.state, read, self.inner.next_key_seed(Guard::new(seed, self.state))?)
     }
 
     fn next_value_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<T::Value, A::Error> {
-        self.0.next_value_seed(Guard(seed, self.1))
+        self.inner.next_value_seed(Guard::new(seed, self.state))
     }
 
     fn size_hint(&self) -> Option<usize> {
-        self.0.size_hint().map(|hint| hint.min(self.1.len))
+        self.inner.size_hint().map(|hint| hint.min(self.state.len))
     }
 }
 
@@ -266,8 +276,8 @@ impl<'de, 'w, A: EnumAccess<'de>> EnumAccess<'de> for Guard<'w, A> {
     type Variant = Guard<'w, A::Variant>;
 
     fn variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<(T::Value, Self::Variant), A::Error> {
-        let (value, variant) = self.0.variant_seed(seed)?;
-        Ok((value, Guard(variant, self.1)))
+        let (value, variant) = self.inner.variant_seed(seed)?;
+        Ok((value, Guard::new(variant, self.state)))
     }
 }
 
@@ -275,15 +285,15 @@ impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for Guard<'_, A> {
     type Error = A::Error;
 
     fn unit_variant(self) -> Result<(), A::Error> {
-        self.0.unit_variant()
+        self.inner.unit_variant()
     }
 
     fn newtype_variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<T::Value, A::Error> {
-        self.0.newtype_variant_seed(Guard(seed, self.1))
+        self.inner.newtype_variant_seed(Guard::new(seed, self.state))
     }
 
     fn tuple_variant<V: Visitor<'de>>(self, len: usize, visitor: V) -> Result<V::Value, A::Error> {
-        self.0.tuple_variant(len, Fixed(visitor, self.1))
+        self.inner.tuple_variant(len, Fixed { inner: visitor, state: self.state })
     }
 
     fn struct_variant<V: Visitor<'de>>(
@@ -291,23 +301,26 @@ impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for Guard<'_, A> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, A::Error> {
-        self.0.struct_variant(fields, Fixed(visitor, self.1))
+        self.inner.struct_variant(fields, Fixed { inner: visitor, state: self.state })
     }
 }
 
 /// Visits a tuple or struct. The type fixes its length, so zero-sized fields are allowed.
-struct Fixed<'w, T>(T, &'w Watch);
+struct Fixed<'w, T> {
+    inner: T,
+    state: &'w DecodeState,
+}
 
 impl<'de, V: Visitor<'de>> Visitor<'de> for Fixed<'_, V> {
     type Value = V::Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.expecting(f)
+        self.inner.expecting(f)
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, inner: A) -> Result<V::Value, A::Error> {
-        let _level = self.1.deeper()?;
-        self.0.visit_seq(Fixed(inner, self.1))
+        let _level = self.state.deeper()?;
+        self.inner.visit_seq(Fixed { inner, state: self.state })
     }
 }
 
@@ -315,11 +328,11 @@ impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Fixed<'_, A> {
     type Error = A::Error;
 
     fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, A::Error> {
-        self.0.next_element_seed(Guard(seed, self.1))
+        self.inner.next_element_seed(Guard::new(seed, self.state))
     }
 
     fn size_hint(&self) -> Option<usize> {
-        self.0.size_hint()
+        self.inner.size_hint()
     }
 }
 

@@ -1,9 +1,11 @@
+//! The compact codec, and its check for overlong varints.
+
 use ::postcard::de_flavors::Flavor;
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::guard::{Guard, Mode, Watch};
+use super::guard::{DecodeState, Guard, Mode};
 use super::{Codec, CodecError};
 
 /// A compact [`Codec`]: postcard 1 with variable-length integers.
@@ -45,9 +47,9 @@ impl Codec for Postcard {
 
     fn decode<T: DeserializeOwned>(&self, bytes: &[u8]) -> Result<T, CodecError> {
         self.check(bytes.len())?;
-        let watch = Watch::new(bytes.len());
-        let mut input = ::postcard::Deserializer::from_flavor(Input { rest: bytes, watch: &watch });
-        let value = T::deserialize(Guard(&mut input, &watch))
+        let state = DecodeState::new(bytes.len());
+        let mut input = ::postcard::Deserializer::from_flavor(Input { rest: bytes, state: &state });
+        let value = T::deserialize(Guard::new(&mut input, &state))
             .map_err(|error| CodecError::Decode(error.to_string()))?;
         match input.finalize().map_err(|error| CodecError::Decode(error.to_string()))?.len() {
             0 => Ok(value),
@@ -59,7 +61,7 @@ impl Codec for Postcard {
 /// An input source that rejects overlong varints.
 struct Input<'de, 'w> {
     rest: &'de [u8],
-    watch: &'w Watch,
+    state: &'w DecodeState,
 }
 
 impl<'de, 'w: 'de> Flavor<'de> for Input<'de, 'w> {
@@ -69,7 +71,7 @@ impl<'de, 'w: 'de> Flavor<'de> for Input<'de, 'w> {
     fn pop(&mut self) -> ::postcard::Result<u8> {
         let (first, rest) = self.rest.split_first().ok_or(::postcard::Error::DeserializeUnexpectedEnd)?;
         self.rest = rest;
-        let mode = &self.watch.mode;
+        let mode = &self.state.mode;
         match mode.get() {
             Mode::Byte => {}
             // A final zero byte means that a shorter encoding exists.

@@ -128,7 +128,8 @@ impl SelfDescribing {
     ) -> Result<T, CodecError> {
         let mut dropped = Dropped::new(schema);
         let value = self.decode_noting(bytes, &mut dropped)?;
-        dropped.enforce::<T>().map(|()| value).map_err(CodecError::Decode)
+        dropped.enforce::<T>().map_err(CodecError::Decode)?;
+        Ok(value)
     }
 
     /// Like `decode_checked`, but leaves the decision to the caller.

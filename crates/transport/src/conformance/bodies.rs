@@ -224,7 +224,8 @@ async fn an_oversized_message_is_handed_back(cluster: &mut dyn Cluster) -> Verdi
     for lane in Lane::ALL {
         let message = Ask::Echo.message(1, body.clone()).on_lane(lane);
         match one.try_send(to, message.clone()) {
-            Err(SendError::TooLarge { message: back, max: told }) if back == message && told == max => {}
+            Err(SendError::TooLarge { message: back, max: reported })
+                if back == message && reported == max => {}
             Err(error) => {
                 return Err(format!("expected TooLarge with the original message, got: {error}").into());
             }

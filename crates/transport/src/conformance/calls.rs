@@ -202,13 +202,13 @@ async fn a_deadline_of_zero_sends_nothing(cluster: &mut dyn Cluster) -> Verdict 
 }
 
 /// Checks that the handler's deadline is close to the caller's and, rounded to milliseconds, not longer.
-fn check_deadline_passed_on(set: Duration, told: Option<Duration>) -> Verdict {
+fn check_deadline_passed_on(set: Duration, seen: Option<Duration>) -> Verdict {
     let most = Duration::from_millis(u64::try_from(set.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX));
-    let Some(told) = told else {
+    let Some(seen) = seen else {
         return Err(format!("{set:?} was set, but the handler saw no deadline").into());
     };
-    ensure(told <= most, || format!("{set:?} was set, but the handler saw {told:?}"))?;
-    ensure(told + TOLERANCE > set, || format!("{set:?} was set, but the handler saw only {told:?}"))
+    ensure(seen <= most, || format!("{set:?} was set, but the handler saw {seen:?}"))?;
+    ensure(seen + TOLERANCE > set, || format!("{set:?} was set, but the handler saw only {seen:?}"))
 }
 
 /// A deadline that is no whole number of milliseconds, and longer ones.

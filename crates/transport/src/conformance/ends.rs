@@ -41,7 +41,7 @@ async fn has_begun(answering: &mut Answering, mark: u64) -> bool {
 
 /// Waits until the handler of a stuck call has been dropped.
 pub(super) async fn dropped(answering: &mut Answering, mark: u64, within: Duration) -> Verdict {
-    let told = async {
+    let dropped_in_time = async {
         while let Some(dropped) = answering.dropped.recv().await {
             if dropped == mark {
                 return true;
@@ -49,8 +49,8 @@ pub(super) async fn dropped(answering: &mut Answering, mark: u64, within: Durati
         }
         false
     };
-    let told = timeout(within, told).await;
-    ensure(told == Ok(true), || format!("its handler was still running after {within:?}"))
+    let dropped_in_time = timeout(within, dropped_in_time).await;
+    ensure(dropped_in_time == Ok(true), || format!("its handler was still running after {within:?}"))
 }
 
 /// Waits for the end of a call whose handler had started when its peer was lost.

@@ -227,7 +227,7 @@ impl Handler for Answerer {
         let _ = self.begun.send((from, call.clone()));
         let asked = |ask: Ask| ask.is_asked(call.channel);
         if asked(Ask::Stick) {
-            let _told = TellOnDrop(self.dropped.clone(), number(&call));
+            let _guard = SendOnDrop { sender: self.dropped.clone(), number: number(&call) };
             std::future::pending::<()>().await;
         }
         if asked(Ask::Panic) {
@@ -275,11 +275,14 @@ pub(super) fn long_text() -> String {
     (0..Status::TEXT_MAX / 4).map(|at| format!("{at:03} ")).collect()
 }
 
-struct TellOnDrop(mpsc::UnboundedSender<u64>, u64);
+struct SendOnDrop {
+    sender: mpsc::UnboundedSender<u64>,
+    number: u64,
+}
 
-impl Drop for TellOnDrop {
+impl Drop for SendOnDrop {
     fn drop(&mut self) {
-        let _ = self.0.send(self.1);
+        let _ = self.sender.send(self.number);
     }
 }
 

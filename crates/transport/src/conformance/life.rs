@@ -239,9 +239,9 @@ async fn a_late_listener_is_told_who_is_up(cluster: &mut dyn Cluster) -> Verdict
     reach(&*one, of.node).await;
     while early.next().await? != (PeerEvent::Up { peer: of }) {}
     let mut late = Watch::start(cluster).await?;
-    let told = late.next().await?;
-    ensure(told == PeerEvent::Up { peer: of }, || {
-        format!("{told:?} was the first event for {of}, which was up")
+    let first = late.next().await?;
+    ensure(first == PeerEvent::Up { peer: of }, || {
+        format!("{first:?} was the first event for {of}, which was up")
     })
 }
 

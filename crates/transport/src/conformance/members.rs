@@ -1,3 +1,5 @@
+//! A ready-made fixture for transports that start synchronously.
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,8 +16,12 @@ pub struct Members<S> {
     calls_max: Option<usize>,
     lanes_apart: bool,
     loss_detection: Duration,
-    /// How to start and to end a partition.
-    partitions: Option<(Hook, Hook)>,
+    partitions: Option<PartitionHooks>,
+}
+
+struct PartitionHooks {
+    partition: Hook,
+    heal: Hook,
 }
 
 type Hook = Box<dyn FnMut(usize, usize) + Send + Sync>;
@@ -58,7 +64,7 @@ where
         partition: impl FnMut(usize, usize) + Send + Sync + 'static,
         heal: impl FnMut(usize, usize) + Send + Sync + 'static,
     ) -> Self {
-        self.partitions = Some((Box::new(partition), Box::new(heal)));
+        self.partitions = Some(PartitionHooks { partition: Box::new(partition), heal: Box::new(heal) });
         self
     }
 }
@@ -93,12 +99,14 @@ where
     }
 
     async fn partition(&mut self, a: usize, b: usize) -> bool {
-        self.partitions.as_mut().map(|(partition, _)| partition(a, b)).is_some()
+        let Some(hooks) = &mut self.partitions else { return false };
+        (hooks.partition)(a, b);
+        true
     }
 
     async fn heal(&mut self, a: usize, b: usize) {
-        if let Some((_, heal)) = &mut self.partitions {
-            heal(a, b);
+        if let Some(hooks) = &mut self.partitions {
+            (hooks.heal)(a, b);
         }
     }
 }

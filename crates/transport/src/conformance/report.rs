@@ -1,3 +1,5 @@
+//! The results of a run, and the summary of each clause.
+
 use std::collections::BTreeSet;
 use std::fmt;
 

@@ -163,10 +163,10 @@ pub(super) async fn push(node: &dyn Transport, to: NodeId, message: Message) -> 
 }
 
 /// Collects up to `count` handler events, until none arrives for [`SILENCE`].
-pub(super) async fn collect<T>(told: &mut UnboundedReceiver<T>, count: usize) -> Vec<T> {
+pub(super) async fn collect<T>(receiver: &mut UnboundedReceiver<T>, count: usize) -> Vec<T> {
     let mut all = Vec::new();
     while all.len() < count {
-        match timeout(SILENCE, told.recv()).await {
+        match timeout(SILENCE, receiver.recv()).await {
             Ok(Some(item)) => all.push(item),
             Ok(None) | Err(_) => break,
         }
@@ -175,9 +175,9 @@ pub(super) async fn collect<T>(told: &mut UnboundedReceiver<T>, count: usize) ->
 }
 
 /// Collects handler events until none arrives for [`QUIET`].
-pub(super) async fn rest<T>(told: &mut UnboundedReceiver<T>) -> Vec<T> {
+pub(super) async fn rest<T>(receiver: &mut UnboundedReceiver<T>) -> Vec<T> {
     let mut all = Vec::new();
-    while let Ok(Some(item)) = timeout(QUIET, told.recv()).await {
+    while let Ok(Some(item)) = timeout(QUIET, receiver.recv()).await {
         all.push(item);
     }
     all
@@ -235,7 +235,7 @@ pub(super) fn fill(
     make: impl Fn(usize) -> Message + Send + 'static,
     most: usize,
 ) -> Result<Refused, Stop> {
-    let (tell, told) = sync_channel::<Option<Refused>>(1);
+    let (sender, receiver) = sync_channel::<Option<Refused>>(1);
     let node = node.clone();
     let runtime = tokio::runtime::Handle::current();
     let sending = move || {
@@ -243,10 +243,10 @@ pub(super) fn fill(
         let _inside = runtime.enter();
         for taken in 0..most {
             // Signal progress after each accepted message. The signal may be dropped.
-            let _ = tell.try_send(None);
+            let _ = sender.try_send(None);
             let message = make(taken);
             if let Err(error) = node.try_send(to, message.clone()) {
-                let _ = tell.send(Some((taken, message, error)));
+                let _ = sender.send(Some((taken, message, error)));
                 return;
             }
         }
@@ -256,7 +256,7 @@ pub(super) fn fill(
         .spawn(sending)
         .map_err(|error| format!("starting a thread: {error}"))?;
     loop {
-        match told.recv_timeout(WAIT_MAX) {
+        match receiver.recv_timeout(WAIT_MAX) {
             Ok(None) => {}
             Ok(Some(refused)) => return Ok(refused),
             Err(RecvTimeoutError::Timeout) => return Err(format!("try_send blocked for {WAIT_MAX:?}").into()),

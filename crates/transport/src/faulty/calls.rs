@@ -1,26 +1,32 @@
+//! Applies faults to this node's requests and to their responses.
+
 use bytes::Bytes;
 use quorate_core::NodeId;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::Faulty;
-use super::fate::{Fate, spoilt};
-use super::link::Load;
+use super::chosen::{ChosenFaults, flip_bit};
+use super::link::Payload;
 use super::pump::State;
 use crate::{CallError, Message, Reason};
 
 /// Fault injection for calls.
 impl Faulty {
     /// Makes a call that passed the destination and size checks.
-    pub(super) async fn ask(&self, to: NodeId, mut message: Message) -> Result<Bytes, CallError> {
+    pub(super) async fn call_with_faults(
+        &self,
+        to: NodeId,
+        mut message: Message,
+    ) -> Result<Bytes, CallError> {
         let deadline = message.deadline.and_then(|deadline| Instant::now().checked_add(deadline));
-        let fate = {
+        let chosen = {
             let mut state = self.shared.lock();
-            state.hear();
-            Fate::draw(&mut state, to, &self.shared)
+            state.apply_events();
+            ChosenFaults::choose(&mut state, to, &self.shared)
         };
-        let left = self.enter(to, &message, &fate)?;
-        fate.strike(&mut self.shared.lock(), &mut message);
+        let left = self.enter(to, &message, &chosen)?;
+        chosen.apply(&mut self.shared.lock(), &mut message);
         if let Some(left) = left {
             let left = match deadline {
                 None => left.await,
@@ -31,22 +37,22 @@ impl Faulty {
             };
             left.map_err(|_| CallError::Indeterminate(Reason::Disconnected))?;
         }
-        if fate.lost {
-            return Err(self.lost(deadline).await);
+        if chosen.lost {
+            return Err(self.wait_after_loss(deadline).await);
         }
         if let Some(deadline) = deadline {
             message.deadline = Some(deadline.saturating_duration_since(Instant::now()));
         }
-        let answer = self.request(to, message, fate.duplicated).await;
-        self.way_back(to, answer, &fate, deadline).await
+        let answer = self.request(to, message, chosen.duplicated).await;
+        self.apply_to_response(to, answer, &chosen, deadline).await
     }
 
     /// Applies faults to the response.
-    async fn way_back(
+    async fn apply_to_response(
         &self,
         to: NodeId,
         answer: Result<Bytes, CallError>,
-        fate: &Fate,
+        chosen: &ChosenFaults,
         deadline: Option<Instant>,
     ) -> Result<Bytes, CallError> {
         let len = match &answer {
@@ -56,19 +62,19 @@ impl Faulty {
         };
         let answer_lost = {
             let mut state = self.shared.lock();
-            let lost = fate.answer_lost || state.faults_of(to).cut.is_inbound();
+            let lost = chosen.answer_lost || state.faults_of(to).cut.is_inbound();
             state.counts.lost += u64::from(lost);
             lost
         };
         if answer_lost {
-            return Err(self.lost(deadline).await);
+            return Err(self.wait_after_loss(deadline).await);
         }
-        if fate.faults.hold() {
+        if chosen.faults.delays_messages() {
             let now = Instant::now();
             let due = {
                 let mut state = self.shared.lock();
                 let link = state.links.entry(to).or_insert_with(|| self.shared.link(to));
-                link.answer(now, len, &fate.faults, fate.answer_delay)
+                link.answer(now, len, &chosen.faults, chosen.answer_delay)
             };
             match deadline {
                 Some(deadline) if deadline < due => {
@@ -79,17 +85,17 @@ impl Faulty {
                 _ => {}
             }
         }
-        match (answer, fate.answer_corrupted) {
+        match (answer, chosen.answer_corrupted) {
             (Ok(answer), Some(place)) if !answer.is_empty() => {
                 self.shared.lock().counts.corrupted += 1;
-                Ok(spoilt(&answer, place))
+                Ok(flip_bit(&answer, place))
             }
             (answer, _) => answer,
         }
     }
 
     /// Waits like a caller whose request or response was lost.
-    async fn lost(&self, deadline: Option<Instant>) -> CallError {
+    async fn wait_after_loss(&self, deadline: Option<Instant>) -> CallError {
         match deadline {
             Some(deadline) => {
                 sleep_until(deadline).await;
@@ -102,25 +108,25 @@ impl Faulty {
         }
     }
 
-    /// Puts a call on the link, if it has to be delayed.
+    /// Puts a call on the link, if it has to be delayed. The receiver completes once the call has crossed the link.
     fn enter(
         &self,
         to: NodeId,
         message: &Message,
-        fate: &Fate,
+        chosen: &ChosenFaults,
     ) -> Result<Option<oneshot::Receiver<()>>, CallError> {
         let mut state = self.shared.lock();
         let State { links, epochs, .. } = &mut *state;
         let link = links.entry(to).or_insert_with(|| self.shared.link(to));
         let epoch = epochs.of(to);
-        if !fate.faults.hold() && link.is_idle() {
+        if !chosen.faults.delays_messages() && link.is_idle() {
             return Ok(None);
         }
         if !link.has_room(message.lane, message.body.len(), &self.shared.config) {
             return Err(CallError::NotSent(Reason::Full));
         }
         let (leave, left) = oneshot::channel();
-        link.enter(fate.item(Load::Call(leave), message, epoch));
+        link.enter(chosen.item(Payload::Call(leave), message, epoch));
         drop(state);
         self.shared.changed.notify_one();
         Ok(Some(left))

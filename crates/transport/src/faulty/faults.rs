@@ -1,3 +1,5 @@
+//! The settings and counters of fault injection.
+
 use std::time::Duration;
 
 /// The faults that [`Faulty`](super::Faulty) injects between a node and a peer. The default is none.
@@ -36,7 +38,7 @@ impl Faults {
     pub const OVERHEAD: usize = 64;
 
     /// Whether messages are held for a time rather than passed on at once.
-    pub(super) fn hold(&self) -> bool {
+    pub(super) fn delays_messages(&self) -> bool {
         let slow = !self.delay.is_zero() || !self.jitter.is_zero() || self.bandwidth.is_some();
         slow || (self.reordering > 0 && !self.reorder_by.is_zero())
     }

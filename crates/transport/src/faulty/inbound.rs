@@ -1,3 +1,5 @@
+//! Applies partitions to the traffic that peers initiate.
+
 use std::sync::{Arc, Weak};
 
 use async_trait::async_trait;

@@ -11,14 +11,14 @@ use super::faults::{Faults, FaultyConfig, LinkQueue};
 use crate::{Lane, Message};
 
 /// A message, or the signal that lets a delayed call proceed.
-pub(super) enum Load {
+pub(super) enum Payload {
     Message(Message),
     Call(oneshot::Sender<()>),
 }
 
 /// An item in flight.
 pub(super) struct Item {
-    pub(super) load: Load,
+    pub(super) payload: Payload,
     pub(super) lane: Lane,
     pub(super) len: usize,
     /// The connection that it was sent on. Items of an earlier connection are dropped.
@@ -26,26 +26,34 @@ pub(super) struct Item {
     /// The propagation delay.
     pub(super) delay: Duration,
     /// An extra delay, during which later items overtake it.
-    pub(super) held_back: Duration,
+    pub(super) reorder_delay: Duration,
     pub(super) entered: Instant,
 }
 
 /// Transmits one item at a time, applies its propagation delay, then queues it for delivery by lane.
 pub(super) struct Link {
     pub(super) rng: Rng,
+    /// The items that wait for their transmission, each with its entry sequence number.
     waiting: [VecDeque<(u64, Item)>; 3],
+    /// The item in transmission, and when that ends.
     transmitting: Option<(Instant, Item)>,
     busy_until: Option<Instant>,
-    flying: BTreeMap<(Instant, u64), Item>,
+    propagating: BTreeMap<(Instant, u64), Item>,
     /// The arrival time of each lane's last in-order item.
     last_due: [Option<Instant>; 3],
     /// The items that have arrived, each with its arrival sequence number.
-    landed: [VecDeque<(u64, Item)>; 3],
-    /// The items and bytes that each lane holds.
-    held: [(usize, usize); 3],
+    arrived: [VecDeque<(u64, Item)>; 3],
+    held: [Held; 3],
     sequence: u64,
     /// Until when the other direction is busy with answers.
     answers_until: Option<Instant>,
+}
+
+/// What one lane holds, in all stages.
+#[derive(Clone, Copy, Default)]
+struct Held {
+    items: usize,
+    bytes: usize,
 }
 
 impl Link {
@@ -55,10 +63,10 @@ impl Link {
             waiting: Default::default(),
             transmitting: None,
             busy_until: None,
-            flying: BTreeMap::new(),
+            propagating: BTreeMap::new(),
             last_due: [None; 3],
-            landed: Default::default(),
-            held: [(0, 0); 3],
+            arrived: Default::default(),
+            held: [Held::default(); 3],
             sequence: 0,
             answers_until: None,
         }
@@ -66,18 +74,18 @@ impl Link {
 
     /// Whether nothing is in flight.
     pub(super) fn is_idle(&self) -> bool {
-        self.held.iter().all(|(items, _)| *items == 0)
+        self.held.iter().all(|held| held.items == 0)
     }
 
     pub(super) fn has_room(&self, lane: Lane, len: usize, config: &FaultyConfig) -> bool {
-        let (items, bytes) = self.held[lane.index()];
+        let Held { items, bytes } = self.held[lane.index()];
         items < config.queue_messages && (items == 0 || bytes.saturating_add(len) <= config.queue_bytes)
     }
 
     pub(super) fn enter(&mut self, item: Item) {
-        let (items, bytes) = &mut self.held[item.lane.index()];
-        *items += 1;
-        *bytes += item.len;
+        let held = &mut self.held[item.lane.index()];
+        held.items += 1;
+        held.bytes += item.len;
         self.sequence += 1;
         self.waiting[item.lane.index()].push_back((self.sequence, item));
     }
@@ -86,7 +94,7 @@ impl Link {
     pub(super) fn advance(&mut self, now: Instant, faults: &Faults) {
         loop {
             match self.transmitting.take() {
-                Some((end, item)) if end <= now => self.fly(item, end),
+                Some((end, item)) if end <= now => self.propagate(item, end),
                 Some(unfinished) => {
                     self.transmitting = Some(unfinished);
                     break;
@@ -101,10 +109,10 @@ impl Link {
                 }
             }
         }
-        while let Some(entry) = self.flying.first_entry().filter(|entry| entry.key().0 <= now) {
+        while let Some(entry) = self.propagating.first_entry().filter(|entry| entry.key().0 <= now) {
             let item = entry.remove();
             self.sequence += 1;
-            self.landed[item.lane.index()].push_back((self.sequence, item));
+            self.arrived[item.lane.index()].push_back((self.sequence, item));
         }
     }
 
@@ -119,44 +127,47 @@ impl Link {
         self.waiting[lane?].pop_front().map(|(_, item)| item)
     }
 
-    fn fly(&mut self, item: Item, from: Instant) {
+    fn propagate(&mut self, item: Item, from: Instant) {
         let mut due = from + item.delay.min(FOREVER);
         let last = &mut self.last_due[item.lane.index()];
-        due = last.map_or(due, |last| last.max(due));
-        if item.held_back.is_zero() {
+        // Jitter must not reorder a lane.
+        if let Some(last) = *last {
+            due = due.max(last);
+        }
+        if item.reorder_delay.is_zero() {
             *last = Some(due);
         } else {
-            due += item.held_back.min(FOREVER);
+            due += item.reorder_delay.min(FOREVER);
         }
         self.sequence += 1;
-        self.flying.insert((due, self.sequence), item);
+        self.propagating.insert((due, self.sequence), item);
     }
 
     /// When [`advance`](Self::advance) has something to do next.
     pub(super) fn deadline(&self) -> Option<Instant> {
         let transmitted = self.transmitting.as_ref().map(|(end, _)| *end);
-        let landing = self.flying.first_key_value().map(|((due, _), _)| *due);
-        transmitted.into_iter().chain(landing).min()
+        let arriving = self.propagating.first_key_value().map(|((due, _), _)| *due);
+        transmitted.into_iter().chain(arriving).min()
     }
 
     /// A lane's next arrived item. It stays there until it is [taken](Self::leave).
-    pub(super) fn landed(&self, lane: Lane) -> Option<&Item> {
-        self.landed[lane.index()].front().map(|(_, item)| item)
+    pub(super) fn arrived(&self, lane: Lane) -> Option<&Item> {
+        self.arrived[lane.index()].front().map(|(_, item)| item)
     }
 
     /// The non-stalled lane whose next item arrived first.
-    pub(super) fn first_landed(&self, stalled: &[bool; 3]) -> Option<Lane> {
-        let first = |lane: &Lane| self.landed[lane.index()].front().map(|(sequence, _)| *sequence);
+    pub(super) fn first_arrived(&self, stalled: &[bool; 3]) -> Option<Lane> {
+        let first = |lane: &Lane| self.arrived[lane.index()].front().map(|(sequence, _)| *sequence);
         let lanes = Lane::ALL.into_iter().filter(|lane| !stalled[lane.index()] && first(lane).is_some());
         lanes.min_by_key(first)
     }
 
     /// Takes a lane's next arrived item.
     pub(super) fn leave(&mut self, lane: Lane) -> Option<Item> {
-        let (_, item) = self.landed[lane.index()].pop_front()?;
-        let (items, bytes) = &mut self.held[lane.index()];
-        *items -= 1;
-        *bytes -= item.len;
+        let (_, item) = self.arrived[lane.index()].pop_front()?;
+        let held = &mut self.held[lane.index()];
+        held.items -= 1;
+        held.bytes -= item.len;
         Some(item)
     }
 

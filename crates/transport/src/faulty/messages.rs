@@ -1,8 +1,10 @@
+//! Applies faults to this node's one-way messages.
+
 use quorate_core::NodeId;
 
 use super::Faulty;
-use super::fate::Fate;
-use super::link::Load;
+use super::chosen::ChosenFaults;
+use super::link::Payload;
 use super::pump::State;
 use crate::{Message, SendError};
 
@@ -11,36 +13,36 @@ impl Faulty {
     /// Sends a message that passed the destination and size checks.
     pub(super) fn send(&self, to: NodeId, message: Message) -> Result<(), SendError> {
         let mut state = self.shared.lock();
-        state.hear();
-        let fate = Fate::draw(&mut state, to, &self.shared);
-        let copies = if fate.duplicated { 2 } else { 1 };
+        state.apply_events();
+        let chosen = ChosenFaults::choose(&mut state, to, &self.shared);
+        let copies = if chosen.duplicated { 2 } else { 1 };
         let State { links, epochs, .. } = &mut *state;
         let link = links.entry(to).or_insert_with(|| self.shared.link(to));
         let epoch = epochs.of(to);
-        let straight = !fate.faults.hold() && link.is_idle();
-        let full = !straight && !link.has_room(message.lane, message.body.len(), &self.shared.config);
-        if full {
+        // A message may bypass only an idle link, or it would overtake the delayed ones.
+        let is_direct = !chosen.faults.delays_messages() && link.is_idle();
+        if !is_direct && !link.has_room(message.lane, message.body.len(), &self.shared.config) {
             return Err(SendError::Full(message));
         }
-        let mut struck = message.clone();
-        fate.strike(&mut state, &mut struck);
-        if fate.lost {
+        let mut faulted = message.clone();
+        chosen.apply(&mut state, &mut faulted);
+        if chosen.lost {
             return Ok(());
         }
-        if straight {
+        if is_direct {
             // The inner transport must not run under the lock.
             drop(state);
-            if let Err(error) = self.shared.inner.try_send(to, struck.clone()) {
-                return Err(handed_back(error, message));
+            if let Err(error) = self.shared.inner.try_send(to, faulted.clone()) {
+                return Err(with_message(error, message));
             }
             if copies > 1 {
                 // The duplicate may be refused.
-                let _ = self.shared.inner.try_send(to, struck);
+                let _ = self.shared.inner.try_send(to, faulted);
             }
             return Ok(());
         }
         for _ in 0..copies {
-            let item = fate.item(Load::Message(struck.clone()), &struck, epoch);
+            let item = chosen.item(Payload::Message(faulted.clone()), &faulted, epoch);
             if let Some(link) = state.links.get_mut(&to) {
                 if link.has_room(item.lane, item.len, &self.shared.config) {
                     link.enter(item);
@@ -54,7 +56,7 @@ impl Faulty {
 }
 
 /// Puts the original, uncorrupted message into the error.
-fn handed_back(error: SendError, message: Message) -> SendError {
+fn with_message(error: SendError, message: Message) -> SendError {
     match error {
         SendError::Full(_) => SendError::Full(message),
         SendError::UnknownPeer(_) => SendError::UnknownPeer(message),

@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
 use super::faults::{FaultCounts, Faults, FaultyConfig};
-use super::link::{Link, Load};
+use super::link::{Link, Payload};
 use crate::{Lane, Message, PeerEvent, PeerEvents, SendError, Transport};
 
 pub(super) struct Shared {
@@ -35,27 +35,36 @@ pub(super) struct State {
 /// Connection epochs per peer. Items from an earlier epoch are dropped.
 #[derive(Default)]
 pub(super) struct Epochs {
-    peers: BTreeMap<NodeId, (Option<BootId>, u64)>,
+    peers: BTreeMap<NodeId, PeerEpoch>,
     /// How often peer events were missed. Any connection may have been replaced then.
     missed: u64,
 }
 
+#[derive(Default)]
+struct PeerEpoch {
+    /// The incarnation in the peer's latest event.
+    boot: Option<BootId>,
+    epoch: u64,
+}
+
 impl Epochs {
     pub(super) fn of(&self, peer: NodeId) -> u64 {
-        self.peers.get(&peer).map_or(0, |(_, epoch)| *epoch).wrapping_add(self.missed)
+        self.peers.get(&peer).map_or(0, |known| known.epoch).wrapping_add(self.missed)
     }
 
-    fn hear(&mut self, event: PeerEvent) {
+    fn apply(&mut self, event: PeerEvent) {
         match event {
             PeerEvent::Up { peer } => {
-                let (boot, epoch) = self.peers.entry(peer.node).or_default();
-                let before = boot.replace(peer.boot);
-                *epoch += u64::from(before.is_some_and(|before| before != peer.boot));
+                let known = self.peers.entry(peer.node).or_default();
+                if known.boot.is_some_and(|boot| boot != peer.boot) {
+                    known.epoch += 1;
+                }
+                known.boot = Some(peer.boot);
             }
             PeerEvent::Down { peer, .. } => {
-                let (boot, epoch) = self.peers.entry(peer.node).or_default();
-                *boot = Some(peer.boot);
-                *epoch += 1;
+                let known = self.peers.entry(peer.node).or_default();
+                known.boot = Some(peer.boot);
+                known.epoch += 1;
             }
             PeerEvent::Missed { .. } => self.missed += 1,
             PeerEvent::Refused { .. } => {}
@@ -69,11 +78,11 @@ impl State {
     }
 
     /// Applies pending peer events without waiting.
-    pub(super) fn hear(&mut self) {
+    pub(super) fn apply_events(&mut self) {
         let State { events, epochs, .. } = self;
         loop {
             match pin!(events.next()).poll(&mut Context::from_waker(Waker::noop())) {
-                Poll::Ready(Some(event)) => epochs.hear(event),
+                Poll::Ready(Some(event)) => epochs.apply(event),
                 Poll::Ready(None) | Poll::Pending => return,
             }
         }
@@ -107,18 +116,22 @@ impl Shared {
     }
 
     /// Delivers the due items, and returns when the next is due.
-    fn pass_on(&self, now: Instant) -> Option<Instant> {
+    fn deliver_due(&self, now: Instant) -> Option<Instant> {
         let peers: Vec<NodeId> = {
             let mut state = self.lock();
-            state.hear();
+            state.apply_events();
             let State { faults, peers, links, .. } = &mut *state;
             for (peer, link) in links.iter_mut() {
                 link.advance(now, peers.get(peer).unwrap_or(faults));
             }
             links.iter().filter(|(_, link)| !link.is_idle()).map(|(peer, _)| *peer).collect()
         };
-        let stalled = peers.into_iter().filter(|peer| !self.deliver(*peer)).count();
-        let retry = if stalled > 0 { now.checked_add(RETRY) } else { None };
+        let mut retry = None;
+        for peer in peers {
+            if !self.deliver(peer) {
+                retry = now.checked_add(RETRY);
+            }
+        }
         let links = self.lock().links.values().filter_map(Link::deadline).min();
         retry.into_iter().chain(links).min()
     }
@@ -135,7 +148,7 @@ impl Shared {
             if let Err(SendError::Full(_)) = self.inner.try_send(peer, message) {
                 stalled[lane.index()] = true;
             } else {
-                self.lock().taken(peer, lane);
+                self.lock().remove_delivered(peer, lane);
             }
         }
     }
@@ -147,13 +160,16 @@ impl State {
         let epoch = self.epochs.of(peer);
         let link = self.links.get_mut(&peer)?;
         loop {
-            let lane = link.first_landed(stalled)?;
-            let item = link.landed(lane)?;
-            let current = item.epoch == epoch;
-            if let (Load::Message(message), true) = (&item.load, current) {
+            let lane = link.first_arrived(stalled)?;
+            let item = link.arrived(lane)?;
+            if item.epoch != epoch {
+                link.leave(lane);
+                continue;
+            }
+            if let Payload::Message(message) = &item.payload {
                 return Some(message.clone());
             }
-            if let (Load::Call(leave), true) = (link.leave(lane)?.load, current) {
+            if let Payload::Call(leave) = link.leave(lane)?.payload {
                 // An error only means that the caller has cancelled.
                 let _ = leave.send(());
             }
@@ -161,7 +177,7 @@ impl State {
     }
 
     /// Removes the message that [`next`](Self::next) returned, once it is delivered.
-    fn taken(&mut self, peer: NodeId, lane: Lane) {
+    fn remove_delivered(&mut self, peer: NodeId, lane: Lane) {
         if let Some(link) = self.links.get_mut(&peer) {
             drop(link.leave(lane));
         }
@@ -171,7 +187,7 @@ impl State {
 /// Delivers due items until the transport is dropped.
 async fn pump(shared: Weak<Shared>, changed: Arc<Notify>) {
     loop {
-        let Some(next) = shared.upgrade().map(|shared| shared.pass_on(Instant::now())) else { return };
+        let Some(next) = shared.upgrade().map(|shared| shared.deliver_due(Instant::now())) else { return };
         match next {
             None => changed.notified().await,
             Some(next) => tokio::select! {

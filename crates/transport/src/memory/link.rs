@@ -1,3 +1,5 @@
+//! The queues and the delivery task between two nodes of an in-memory network.
+
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,7 +24,7 @@ pub(super) struct Link {
 #[derive(Default)]
 struct Queues {
     lanes: [Queue; 3],
-    cut: bool,
+    is_cut: bool,
     task: Option<AbortHandle>,
 }
 
@@ -50,12 +52,13 @@ impl Link {
     pub(super) fn push(&self, letter: Letter) -> Result<(), SendError> {
         let len = letter.message().body.len();
         let mut queues = self.lock();
-        if queues.cut {
+        if queues.is_cut {
             return Err(SendError::Disconnected(letter.into_message()));
         }
         let queue = &mut queues.lanes[letter.message().lane.index()];
-        let over = queue.bytes.saturating_add(len) > self.config.queue_bytes && !queue.letters.is_empty();
-        if over || queue.letters.len() >= self.config.queue_messages {
+        let is_over_bytes =
+            queue.bytes.saturating_add(len) > self.config.queue_bytes && !queue.letters.is_empty();
+        if is_over_bytes || queue.letters.len() >= self.config.queue_messages {
             return Err(SendError::Full(letter.into_message()));
         }
         queue.bytes += len;
@@ -67,11 +70,12 @@ impl Link {
 
     /// Closes the link, which drops queued messages and fails calls.
     pub(super) fn cut(&self) {
-        let (lanes, task) = {
-            let mut queues = self.lock();
-            queues.cut = true;
-            (std::mem::take(&mut queues.lanes), queues.task.take())
-        };
+        let mut queues = self.lock();
+        queues.is_cut = true;
+        let lanes = std::mem::take(&mut queues.lanes);
+        let task = queues.task.take();
+        // Dropping a request wakes its caller, which must not happen under the lock.
+        drop(queues);
         if let Some(task) = task {
             task.abort();
         }
@@ -82,7 +86,7 @@ impl Link {
     fn take(&self, letters: &mut Vec<Letter>) {
         let mut queues = self.lock();
         let Some(queue) = queues.lanes.iter_mut().find(|queue| !queue.letters.is_empty()) else { return };
-        let count = queue.letters.len().min(TURN);
+        let count = queue.letters.len().min(BATCH_MAX);
         letters.extend(queue.letters.drain(..count));
         queue.bytes -= letters.iter().map(|letter| letter.message().body.len()).sum::<usize>();
     }
@@ -154,4 +158,4 @@ const _: () =
     assert!(Lane::Control.index() < Lane::Normal.index() && Lane::Normal.index() < Lane::Bulk.index());
 
 /// The number of messages to deliver before yielding.
-const TURN: usize = 64;
+const BATCH_MAX: usize = 64;

@@ -1,3 +1,5 @@
+//! The state of an in-memory network: its nodes, addresses, links and partitions.
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -120,7 +122,7 @@ impl MemoryNetwork {
     pub fn mend_all(&self) {
         let mut net = self.0.lock();
         for (from, to) in std::mem::take(&mut net.cuts) {
-            net.tell_up(from, to);
+            net.emit_up(from, to);
         }
     }
 
@@ -136,7 +138,7 @@ impl MemoryNetwork {
         let link = {
             let mut net = self.0.lock();
             if net.cuts.insert((from, to)) {
-                net.tell_down(from, to, Reason::Disconnected);
+                net.emit_down(from, to, Reason::Disconnected);
             }
             net.links.remove(&(from, to))
         };
@@ -151,7 +153,7 @@ impl MemoryNetwork {
         let mut net = self.0.lock();
         for (from, to) in [(a, b), (b, a)] {
             if net.cuts.remove(&(from, to)) {
-                net.tell_up(from, to);
+                net.emit_up(from, to);
             }
         }
     }
@@ -191,7 +193,7 @@ impl MemoryNetwork {
         for other in net.members.keys().filter(|other| **other != node) {
             for (at, about) in [(*other, node), (node, *other)] {
                 if !net.is_cut(at, about) {
-                    net.tell_up(at, about);
+                    net.emit_up(at, about);
                 }
             }
         }
@@ -250,13 +252,13 @@ impl Net {
         self.cuts.contains(&(from, to))
     }
 
-    fn tell_up(&self, at: NodeId, about: NodeId) {
+    fn emit_up(&self, at: NodeId, about: NodeId) {
         if let (Some(at), Some(about)) = (self.members.get(&at), self.members.get(&about)) {
             at.events.tell(PeerEvent::Up { peer: about.identity });
         }
     }
 
-    fn tell_down(&self, at: NodeId, about: NodeId, why: Reason) {
+    fn emit_down(&self, at: NodeId, about: NodeId, why: Reason) {
         if let (Some(at), Some(about)) = (self.members.get(&at), self.members.get(&about)) {
             at.events.tell(PeerEvent::Down { peer: about.identity, why });
         }
@@ -345,7 +347,7 @@ impl Shared {
             let others: Vec<NodeId> = net.members.keys().copied().filter(|other| *other != node).collect();
             for other in others {
                 if !net.is_cut(other, node) {
-                    net.tell_down(other, node, Reason::Disconnected);
+                    net.emit_down(other, node, Reason::Disconnected);
                 }
             }
             net.members.remove(&node);

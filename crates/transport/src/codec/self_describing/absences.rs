@@ -32,7 +32,7 @@ pub(super) fn find(stored: &[u8], kept: &[u8], skipped: &Skipped, dropped: &mut 
     for (&(path, name), tally) in &after.sites {
         // The fields inside an absent field need no report of their own.
         if before.all_structs(path) > 0
-            && tally.count > before.counts((path, name)).0
+            && tally.count > before.count((path, name))
             && !is_skipped_by_author(name)
         {
             gained.entry(path).or_default().push(name);
@@ -40,9 +40,9 @@ pub(super) fn find(stored: &[u8], kept: &[u8], skipped: &Skipped, dropped: &mut 
     }
     for (path, names) in gained {
         // The type has read these fields, and writes them under other names.
-        let aliases = before.at(path).filter(|&(&site, tally)| {
-            let is_read = !dropped.fields.contains(site.1) && !dropped.is_declared(site.1);
-            is_read && !skipped.contains_key(site.1) && tally.count > after.counts(site).0
+        let aliases = before.at(path).filter(|&(&(_, name), tally)| {
+            let is_read = !dropped.fields.contains(name) && !dropped.is_declared(name);
+            is_read && !skipped.contains_key(name) && tally.count > after.count((path, name))
         });
         if names.len() > aliases.count() {
             for name in names {

@@ -74,16 +74,22 @@ impl<'a> Census<'a> {
         let reader = Reader::new(&bytes[PREFIX.len()..]);
         let mut counter =
             Counter { reader, len: bytes.len(), depth: 0, left_out, emptiness, census: Self::default() };
-        counter.value(Some(0)).map(|_| counter.census)
+        counter.value(Some(0))?;
+        Ok(counter.census)
     }
 
     pub(super) fn at(&self, path: u64) -> impl Iterator<Item = (&Site<'a>, &Tally)> {
         self.sites.range((path, "")..).take_while(move |(site, _)| site.0 == path)
     }
 
-    /// How often a field occurs, and how often it holds data.
-    pub(super) fn counts(&self, site: Site<'a>) -> (u64, u64) {
-        self.sites.get(&site).map_or((0, 0), |tally| (tally.count, tally.with_data))
+    /// How often a field occurs.
+    pub(super) fn count(&self, site: Site<'a>) -> u64 {
+        self.sites.get(&site).map_or(0, |tally| tally.count)
+    }
+
+    /// How often a field holds data.
+    pub(super) fn count_with_data(&self, site: Site<'a>) -> u64 {
+        self.sites.get(&site).map_or(0, |tally| tally.with_data)
     }
 
     pub(super) fn structs(&self, path: u64, shape: u64) -> u64 {
@@ -130,7 +136,8 @@ impl<'a> Census<'a> {
             tally.with_data += 1;
             *self.names.entry(site.1).or_default() += 1;
         }
-        if tally.samples.len() == SAMPLES_MAX && !std::mem::replace(&mut tally.is_overfull, true) {
+        if tally.samples.len() == SAMPLES_MAX && !tally.is_overfull {
+            tally.is_overfull = true;
             tally.samples.sort_by_key(|known| (known.shape, !known.has_data));
             tally.samples.dedup_by_key(|known| known.shape);
         }
@@ -167,11 +174,18 @@ impl<'a> Counter<'a, '_> {
     fn rest(&mut self, token: Token<'a>, path: Option<u64>) -> Result<bool> {
         let mut has_data = false;
         match token {
-            Token::Some => has_data = self.value(path)? | true,
-            Token::Variant => has_data = self.entry(path).map(|_| true)?,
+            Token::Some => {
+                self.value(path)?;
+                has_data = true;
+            }
+            Token::Variant => {
+                self.entry(path)?;
+                has_data = true;
+            }
             Token::Sequence => {
                 while !self.reader.skip(END) {
-                    has_data = self.value(path)? | true;
+                    self.value(path)?;
+                    has_data = true;
                 }
             }
             Token::Map => has_data = self.map(path)?,
@@ -187,7 +201,9 @@ impl<'a> Counter<'a, '_> {
         while !self.reader.skip(END) {
             let (name, sample) = self.entry(path)?;
             has_data |= sample.has_data || !sample.is_field;
-            fields.extend(name.map(|name| (name, sample)));
+            if let Some(name) = name {
+                fields.push((name, sample));
+            }
         }
         if let Some(path) = path {
             let shape = fields.iter().map(|(name, _)| shape_of(name)).fold(0, u64::wrapping_add);
@@ -212,10 +228,14 @@ impl<'a> Counter<'a, '_> {
         let name_at = self.offset();
         let is_field = self.reader.is_at_name();
         let key = self.reader.token()?;
-        let name =
-            if let Token::Text(name) = key { Some(name) } else { self.rest(key, path).map(|_| None)? };
+        let name = if let Token::Text(name) = key {
+            Some(name)
+        } else {
+            self.rest(key, path)?;
+            None
+        };
         let path = path.filter(|path| name.is_none_or(|name| !self.left_out.contains(&(*path, name))));
-        let step = name.filter(|_| is_field).unwrap_or_default();
+        let step = if is_field { name.unwrap_or_default() } else { "" };
         let start = self.offset();
         let is_unit_variant = self.reader.is_at_name();
         self.depth += 1;

@@ -141,18 +141,27 @@ impl<'de> Decoder<'de> {
     fn skip(&mut self) -> Result<bool> {
         let mut has_data = false;
         match self.token()? {
-            Token::Some => has_data = self.skip()? | true,
-            Token::Variant => has_data = self.name().and_then(|_| self.skip())? | true,
+            Token::Some => {
+                self.skip()?;
+                has_data = true;
+            }
+            Token::Variant => {
+                self.name()?;
+                self.skip()?;
+                has_data = true;
+            }
             Token::Sequence => {
                 while !self.reader.skip(token::END) {
-                    has_data = self.skip()? | true;
+                    self.skip()?;
+                    has_data = true;
                 }
             }
             Token::Map => {
                 while !self.reader.skip(token::END) {
                     // The keys of a map are data, unlike the names of a struct.
                     has_data |= !self.reader.is_at_name();
-                    has_data |= self.skip().and_then(|_| self.skip())?;
+                    self.skip()?;
+                    has_data |= self.skip()?;
                 }
             }
             scalar => return Ok(!scalar.is_empty()),

@@ -30,8 +30,11 @@ pub(super) fn of<T: DeserializeOwned>(version: u32) -> u64 {
         let node = probe::<T>(&path, Fill::StandardTypes);
         hash.write_u8(node.kind as u8);
         hash.write(&if node.kind == Kind::Hidden { version } else { 0 }.to_le_bytes());
-        node.names.iter().for_each(|name| name.hash(&mut hash));
+        for name in node.names {
+            name.hash(&mut hash);
+        }
         hash.write_u8(node.detail);
+        // Each type is expanded once, so that a recursive one ends.
         if node.visitor.is_none_or(|visitor| expanded.insert((visitor, node.names))) {
             paths.extend((0..node.children).map(|child| [&path[..], &[child]].concat()));
         }
@@ -169,12 +172,12 @@ impl<'de> Deserializer<'de> for Probe<'_> {
 
     /// A tagged enum names its tag when that is missing, and its variants when the tag's value is unknown.
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        let complaint = match self.path {
+        let captured = match self.path {
             [ASK_FOR_TAG] => visitor.visit_map(MapDeserializer::new(iter::empty::<((), ())>())).err(),
             [ASK_FOR_VARIANTS] => visitor.visit_seq(SeqDeserializer::new(iter::once("\0"))).err(),
             _ => None,
         };
-        let Complaint { tag, variants } = complaint.unwrap_or_default();
+        let CapturedNames { tag, variants } = captured.unwrap_or_default();
         self.end(Node { tag, names: variants, ..Node::leaf(Kind::Hidden) })
     }
 
@@ -328,12 +331,12 @@ impl<'de> VariantAccess<'de> for Probe<'_> {
 /// An error that keeps the names that serde puts in its messages.
 #[derive(Debug, Default, thiserror::Error)]
 #[error("{}", INSPECTED)]
-struct Complaint {
+struct CapturedNames {
     tag: Option<&'static str>,
     variants: &'static [&'static str],
 }
 
-impl serde::de::Error for Complaint {
+impl serde::de::Error for CapturedNames {
     fn custom<T: Display>(_: T) -> Self {
         Self::default()
     }

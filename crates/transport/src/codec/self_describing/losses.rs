@@ -130,7 +130,8 @@ impl<'a> Comparison<'a> {
     fn examine(&self, site @ (path, name): Site<'a>, dropped: &mut Dropped) -> bool {
         let Self { before, after, .. } = self;
         let tally = &before.sites[&site];
-        let (count, with_data) = after.counts(site);
+        let count = after.count(site);
+        let with_data = after.count_with_data(site);
         if self.may_have_moved(site, tally).any(|sample| self.has_no_effect(sample)) {
             dropped.note(name);
             return false;
@@ -152,13 +153,14 @@ impl<'a> Comparison<'a> {
             // The type writes the field, even if it does not read it.
             return ignored.is_none();
         }
-        let heirs = || after.at(path).filter(|(site, heir)| heir.count > before.counts(**site).0);
+        // The fields that occur more often than before. One of them may be the new name of this field.
+        let gained_fields = || after.at(path).filter(|(site, gained)| gained.count > before.count(**site));
         // A sample may then be of another struct or variant, which keeps the field.
         let is_ambiguous = samples.iter().any(|sample| after.structs(path, sample.shape) > 0);
         let is_alias = || {
-            heirs()
-                .filter(|(site, heir)| {
-                    heir.with_data + with_data >= before.counts(**site).1 + tally.with_data
+            gained_fields()
+                .filter(|(site, gained)| {
+                    gained.with_data + with_data >= before.count_with_data(**site) + tally.with_data
                 })
                 .any(|(site, _)| {
                     is_ambiguous || samples.iter().any(|it| self.fits(it, site.1) != Some(false))
@@ -174,7 +176,7 @@ impl<'a> Comparison<'a> {
         let is_lost = ignored.is_some() || (must_be_written && !is_alias() && !is_skipped_alias());
         if is_lost && dropped.note(name) {
             let sample = ignored.unwrap_or(&samples[0]);
-            let unset = heirs().map(|(site, _)| site.1).chain(self.skipped.keys().copied());
+            let unset = gained_fields().map(|(site, _)| site.1).chain(self.skipped.keys().copied());
             dropped.may_be_renamed |=
                 unset.take(SUSPECTS_MAX).any(|name| self.fits(sample, name) == Some(true));
         }
@@ -183,19 +185,19 @@ impl<'a> Comparison<'a> {
 
     /// A copy of the stored value in which no usual type accepts this field. It wraps the field's value instead of replacing it,
     /// because later bytes may refer to the names in it.
-    fn spoil(&self, Sample { value, .. }: &Sample) -> Vec<u8> {
+    fn with_invalid_value(&self, Sample { value, .. }: &Sample) -> Vec<u8> {
         let head = &self.stored[..value.start];
         let tail = &self.stored[value.end..];
         [head, &NO_TYPE[..3], &self.stored[value.clone()], &NO_TYPE[3..], tail].concat()
     }
 
     fn accepts_any_value(&self, sample: &Sample) -> bool {
-        (self.user_type.decodes)(&self.spoil(sample))
+        (self.user_type.decodes)(&self.with_invalid_value(sample))
     }
 
-    /// An untagged enum or a flattened option also accepts a spoilt field, but by falling back to a value with other fields.
+    /// An untagged enum or a flattened option also accepts an invalid field, but by falling back to a value with other fields.
     fn has_no_effect(&self, sample: &Sample) -> bool {
-        let Some(kept) = (self.user_type.keeps)(&self.spoil(sample)) else { return false };
+        let Some(kept) = (self.user_type.keeps)(&self.with_invalid_value(sample)) else { return false };
         let census = Census::of(&kept, &BTreeSet::new(), Emptiness::IsData);
         census.is_ok_and(|census| census.has_shapes_of(&self.after))
     }

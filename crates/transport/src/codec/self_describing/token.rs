@@ -350,7 +350,8 @@ impl<'a> Reader<'a> {
             return None;
         }
         let (&byte, rest) = self.input.split_first()?;
-        (self.input, self.run_left) = (rest, self.run_left - 1);
+        self.input = rest;
+        self.run_left -= 1;
         Some(byte)
     }
 
@@ -382,7 +383,8 @@ impl<'a> Reader<'a> {
             MAP => Token::Map,
             VARIANT => Token::Variant,
             RUN_UNSIGNED..=RUN_F64 => {
-                (self.run_tag, self.run_left) = (tag, u16::from_le_bytes(self.array()?));
+                self.run_left = u16::from_le_bytes(self.array()?);
+                self.run_tag = tag;
                 self.run_number()?
             }
             _ => return Err(malformed("a tag is unknown or out of place")),
