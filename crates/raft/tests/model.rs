@@ -5,6 +5,9 @@
 //! completion, and then loses what was not durable. Raft's safety properties (figure 3) are checked after each step.
 //! The simulation runs deeper, along fewer paths.
 //!
+//! Each scope is explored for `Engine` and for `legacy::Raft`, in a cluster that is already formed. A starting engine gets its peers'
+//! hellos. Its other control messages are lost.
+//!
 //! Most tests explore small scopes completely. `cargo test --release -p quorate-raft --test integration model::the_full
 //! -- --ignored --nocapture` explores three nodes, two terms, two proposals and one crash, and prints its progress.
 //! That scope delivers no heartbeats: beyond an append, they only confirm leadership for reads and trigger resends, and
@@ -17,11 +20,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{BootId, Core, Fingerprint, NodeId, StoreId, Time};
+use quorate_raft::engine::{EngineInput, EngineOutput, Envelope};
 use quorate_raft::{
-    Config, Entry, EntryId, EntryPayload, HardState, Index, Input, Message, Output, Payload, ProposalId,
-    Raft, Recovered, RoleKind, Term, TermRun, Write, wire,
+    Config, Entry, EntryId, EntryPayload, HardState, Index, Input, Output, Payload, ProposalId, Recovered,
+    RoleKind, Term, TermRun, Write, wire,
 };
 use quorate_sim::{Action, Event, Explored, Explorer, Node, Scene, Start, Violation};
+
+use crate::scripts::any_core::{AnyCore, Kind};
+
+const IDS: [u64; 3] = [1, 2, 3];
+const KINDS: [Kind; 2] = [Kind::Engine, Kind::Legacy];
 
 /// A node with its durable state and its pending writes.
 #[derive(Clone)]
@@ -29,13 +38,47 @@ struct Replica {
     id: u64,
     /// Whether its heartbeats are delivered.
     beats: bool,
-    raft: Raft,
-    hard_state: HardState,
-    log: Vec<Entry>,
+    raft: AnyCore,
+    /// The term in which the cluster was formed. A scope counts its terms from there.
+    first_term: Term,
+    stored: Stored,
     pending: VecDeque<Write>,
     /// Its current log, including entries that are not yet durable.
     log_in_memory: Vec<EntryId>,
     actions: VecDeque<Action<Self>>,
+}
+
+/// The durable state of a node.
+#[derive(Clone, Default)]
+struct Stored {
+    hard_state: HardState,
+    log: Vec<Entry>,
+}
+
+impl Stored {
+    fn write(&mut self, write: &Write) {
+        assert!(write.snapshot.is_none(), "no snapshots in this scope");
+        if let Some(hard_state) = &write.hard_state {
+            self.hard_state = hard_state.clone();
+        }
+        if let Some(from) = write.truncate_from {
+            self.log.retain(|entry| entry.id.index < from);
+        }
+        self.log.extend(write.entries.iter().cloned());
+    }
+}
+
+/// A cluster that has been formed, and whose nodes have then all stopped.
+struct Cluster {
+    kind: Kind,
+    stored: BTreeMap<u64, Stored>,
+    hellos: Vec<Mail>,
+}
+
+struct Mail {
+    from: NodeId,
+    to: NodeId,
+    envelope: Envelope,
 }
 
 #[derive(Clone, Debug)]
@@ -46,65 +89,72 @@ enum Task {
 }
 
 impl Replica {
-    fn start(start: Start<Self>, beats: bool) -> Result<Self, Violation> {
+    fn start(start: Start<Self>, cluster: &Cluster, beats: bool) -> Self {
         let id = start.node.get();
-        let (hard_state, log) = match start.previous {
-            Some(previous) => (previous.hard_state, previous.log),
-            None => founded(),
-        };
+        let stored = start.previous.map_or_else(|| cluster.stored[&id].clone(), |previous| previous.stored);
         let boot = BootId::new(id * 100 + start.life);
-        let recovered = recovered(id, &hard_state, &log);
-        let raft = Raft::new(config(id), recovered, boot, id, start.now)
-            .map_err(|error| Violation::new("the configuration works", error.to_string()))?;
         let mut replica = Self {
             id,
             beats,
-            raft,
-            hard_state,
-            log,
+            raft: AnyCore::new(cluster.kind, config(id), recovered(id, &stored), boot, start.now),
+            first_term: cluster.first_term(),
+            stored,
             pending: VecDeque::new(),
             log_in_memory: Vec::new(),
             actions: VecDeque::new(),
         };
+        // Message headers depend on which peers were heard, and fingerprints do not cover that. So all are heard from the start.
+        for Mail { from, envelope, .. } in cluster.hellos.iter().filter(|mail| mail.to == start.node) {
+            replica.raft.handle(start.now, EngineInput::Received { from: *from, envelope: envelope.clone() });
+        }
         replica.drain(start.now);
-        Ok(replica)
+        replica
     }
 
-    fn store(&mut self, write: &Write) {
-        assert!(write.snapshot.is_none(), "no snapshots in this scope");
-        if let Some(hard_state) = &write.hard_state {
-            self.hard_state = hard_state.clone();
-        }
-        if let Some(from) = write.truncate_from {
-            self.log.retain(|entry| entry.id.index < from);
-        }
-        self.log.extend(write.entries.iter().cloned());
-    }
-
-    fn input(&mut self, now: Time, input: Input) {
-        self.raft.handle(now, input);
+    fn input(&mut self, now: Time, input: impl Into<EngineInput>) {
+        self.raft.handle(now, input.into());
         self.drain(now);
+    }
+
+    /// Fires the timer until the node campaigns. The engine's timer also sends hellos.
+    fn time_out(&mut self, now: Time) {
+        let term = self.raft.status().term;
+        for _ in 0..100 {
+            let deadline = self.raft.deadline().expect("a voter has a timer");
+            self.input(now.max(deadline), Input::Deadline);
+            if self.raft.status().term > term {
+                return;
+            }
+        }
+        panic!("n{} does not campaign", self.id);
+    }
+
+    fn is_delivered(&self, envelope: &Envelope) -> bool {
+        let Some(message) = envelope.message() else { return false };
+        self.beats || !matches!(message.payload, Payload::Heartbeat { .. })
     }
 
     fn drain(&mut self, now: Time) {
         while let Some(output) = self.raft.poll() {
             match output {
-                Output::Send { message, .. } if !self.beats && is_heartbeat(&message) => {}
-                Output::Send { to, message } => self.actions.push_back(Action::Send { to, message }),
-                Output::Persist(write) => {
+                EngineOutput::Send { to, envelope } if self.is_delivered(&envelope) => {
+                    self.actions.push_back(Action::Send { to, message: envelope });
+                }
+                EngineOutput::Stop(reason) => panic!("n{} stops: {reason}", self.id),
+                EngineOutput::Raft(Output::Persist(write)) => {
                     self.pending.push_back(write);
                     let (delay, task) = (Duration::ZERO, Task::Persist);
                     self.actions.push_back(Action::After { delay, task });
                 }
-                Output::Apply(batch) => {
+                EngineOutput::Raft(Output::Apply(batch)) => {
                     if let Some(last) = batch.last() {
-                        self.raft.handle(now, Input::Applied(last.id.index));
+                        self.raft.handle(now, Input::Applied(last.id.index).into());
                     }
                 }
                 _ => {}
             }
         }
-        let mut log: Vec<EntryId> = self.log.iter().map(|entry| entry.id).collect();
+        let mut log: Vec<EntryId> = self.stored.log.iter().map(|entry| entry.id).collect();
         for write in &self.pending {
             log.retain(|id| write.truncate_from.is_none_or(|from| id.index < from));
             log.extend(write.entries.iter().map(|entry| entry.id));
@@ -114,20 +164,22 @@ impl Replica {
 }
 
 impl Node for Replica {
-    type Message = Message;
+    type Message = Envelope;
     type Task = Task;
 
     fn handle(&mut self, now: Time, event: Event<Self>) {
         match event {
-            Event::Message { from, message } => self.input(now, Input::Message { from, message }),
-            Event::Deadline => self.input(now, Input::Deadline),
+            Event::Message { from, message } => {
+                self.input(now, EngineInput::Received { from, envelope: message })
+            }
+            Event::Deadline => self.time_out(now),
             Event::Task(Task::Propose(number)) => {
                 let command = Bytes::copy_from_slice(&number.to_be_bytes());
                 self.input(now, Input::Propose { id: ProposalId(number), command });
             }
             Event::Task(Task::Persist) => {
                 if let Some(write) = self.pending.pop_front() {
-                    self.store(&write);
+                    self.stored.write(&write);
                     self.input(now, Input::Persisted(write.id));
                 }
                 if !self.pending.is_empty() {
@@ -149,8 +201,9 @@ impl Node for Replica {
     fn fingerprint(&self) -> u64 {
         let mut state = Fingerprint::default();
         state.write_u64(self.raft.fingerprint());
-        self.log.iter().for_each(|entry| hash_entry(entry, &mut state));
-        (self.hard_state.term, self.hard_state.vote, self.hard_state.stores.len()).hash(&mut state);
+        let Stored { hard_state, log } = &self.stored;
+        log.iter().for_each(|entry| hash_entry(entry, &mut state));
+        (hard_state.term, hard_state.vote, hard_state.stores.len()).hash(&mut state);
         for write in &self.pending {
             write.entries.iter().for_each(|entry| hash_entry(entry, &mut state));
             (write.truncate_from, write.hard_state.as_ref().map(|hard| (hard.term, hard.vote)))
@@ -159,10 +212,10 @@ impl Node for Replica {
         // Complete the pending writes to reveal the outputs that wait for them.
         if let Some(last) = self.pending.back() {
             let mut later = self.raft.clone();
-            later.handle(Time::ZERO, Input::Persisted(last.id));
+            later.handle(Time::ZERO, Input::Persisted(last.id).into());
             while let Some(output) = later.poll() {
-                if let Output::Send { to, message } = output {
-                    let (head, payloads) = wire::encode(&message);
+                if let EngineOutput::Send { to, envelope } = output {
+                    let (head, payloads) = wire::encode_envelope(&envelope);
                     state.write_u64(to.get());
                     state.write(&head);
                     payloads.iter().for_each(|payload| state.write(payload));
@@ -177,7 +230,8 @@ impl Node for Replica {
         self.raft.status().role == RoleKind::Leader
     }
 
-    fn describe(message: &Message) -> String {
+    fn describe(envelope: &Envelope) -> String {
+        let message = envelope.message().expect("control messages are lost");
         format!("t{} {:?}", message.term, message.payload)
     }
 }
@@ -195,7 +249,7 @@ struct History {
 impl History {
     fn remember(&mut self, replica: &Replica) -> Result<(), Violation> {
         let status = replica.raft.status();
-        self.begun |= status.term > 0;
+        self.begun |= status.term > replica.first_term;
         if status.role == RoleKind::Leader {
             let known = *self.leaders.entry(status.term).or_insert(replica.id);
             if known != replica.id {
@@ -246,7 +300,8 @@ fn logs_match(scene: &Scene<'_, Replica, History>) -> Result<(), String> {
 ///
 /// A node's term only grows. Within a term, its log, its commit index and its followers' match indexes only grow, and
 /// its vote is fixed. A request whose reply reports the log's length does not qualify, because that reply changes.
-fn lasts(replica: &Replica, message: &Message, last_term: Term) -> bool {
+fn lasts(replica: &Replica, envelope: &Envelope, last_term: Term) -> bool {
+    let message = envelope.message().expect("control messages are lost");
     let term = replica.raft.status().term;
     match &message.payload {
         Payload::VoteReply { .. } | Payload::AppendAccepted { .. } | Payload::Commit { .. } => {
@@ -258,10 +313,6 @@ fn lasts(replica: &Replica, message: &Message, last_term: Term) -> bool {
     }
 }
 
-fn is_heartbeat(message: &Message) -> bool {
-    matches!(message.payload, Payload::Heartbeat { .. })
-}
-
 fn hash_entry(entry: &Entry, state: &mut Fingerprint) {
     entry.id.hash(state);
     if let EntryPayload::Command(command) = &entry.payload {
@@ -270,31 +321,90 @@ fn hash_entry(entry: &Entry, state: &mut Fingerprint) {
 }
 
 fn config(id: u64) -> Config {
-    let mut config = Config::new(id).bootstrap([1u64, 2, 3]);
+    let mut config = Config::new(id).bootstrap(IDS);
     // Both only restrict behaviour, so the search reaches more states without them.
     config.pre_vote = false;
     config.check_quorum = false;
     config
 }
 
-/// A bootstrapped disk that knows every node's store ID.
-fn founded() -> (HardState, Vec<Entry>) {
-    let recovered = Recovered { store: StoreId::new(1), ..Recovered::default() };
-    let mut raft =
-        Raft::new(config(1), recovered, BootId::new(1), 1, Time::ZERO).expect("the configuration works");
-    let (mut hard_state, mut log) = (HardState::default(), Vec::new());
-    while let Some(output) = raft.poll() {
-        if let Output::Persist(write) = output {
-            hard_state = write.hard_state.clone().unwrap_or(hard_state);
-            log.extend(write.entries.iter().cloned());
-            raft.handle(Time::ZERO, Input::Persisted(write.id));
+impl Cluster {
+    fn form(kind: Kind) -> Self {
+        let mut cluster =
+            Self { kind, stored: IDS.map(|id| (id, Stored::default())).into(), hellos: Vec::new() };
+        let mut nodes = cluster.start_all();
+        match kind {
+            // Each node writes the first entry itself. It then gets to know all stores.
+            Kind::Legacy => {
+                for (id, node) in &mut nodes {
+                    cluster.drain(*id, node, Time::ZERO);
+                }
+                for stored in cluster.stored.values_mut() {
+                    stored.hard_state.stores =
+                        IDS.map(|id| (NodeId::new(id), StoreId::new(id.into()))).into();
+                }
+            }
+            // The winner of the first election writes it. After a restart, each node greets its peers.
+            Kind::Engine => {
+                cluster.elect(&mut nodes);
+                for (id, mut node) in cluster.start_all() {
+                    node.handle(Time::ZERO, Input::Deadline.into());
+                    let hellos = cluster.drain(id, &mut node, Time::ZERO);
+                    cluster.hellos.extend(hellos);
+                }
+                assert_eq!(cluster.hellos.len(), 6);
+            }
+        }
+        cluster
+    }
+
+    fn first_term(&self) -> Term {
+        self.stored[&1].hard_state.term
+    }
+
+    fn start_all(&self) -> BTreeMap<u64, AnyCore> {
+        let start = |id| {
+            AnyCore::new(self.kind, config(id), recovered(id, &self.stored[&id]), BootId::new(id), Time::ZERO)
+        };
+        IDS.map(|id| (id, start(id))).into()
+    }
+
+    /// Runs the timer of node 1, with all messages delivered at once, until it leads.
+    fn elect(&mut self, nodes: &mut BTreeMap<u64, AnyCore>) {
+        while nodes[&1].status().role != RoleKind::Leader {
+            let now = nodes[&1].deadline().expect("an initial member has a timer");
+            assert!(now < Time::from_millis(60_000), "the cluster does not form");
+            let mut inputs = VecDeque::from([(1, EngineInput::from(Input::Deadline))]);
+            while let Some((id, input)) = inputs.pop_front() {
+                let node = nodes.get_mut(&id).expect("a node");
+                node.handle(now, input);
+                for Mail { from, to, envelope } in self.drain(id, node, now) {
+                    inputs.push_back((to.get(), EngineInput::Received { from, envelope }));
+                }
+            }
         }
     }
-    hard_state.stores = (1..=3).map(|id| (NodeId::new(id), StoreId::new(id.into()))).collect();
-    (hard_state, log)
+
+    /// Carries out a node's writes, and returns its messages.
+    fn drain(&mut self, id: u64, node: &mut AnyCore, now: Time) -> Vec<Mail> {
+        let mut sent = Vec::new();
+        while let Some(output) = node.poll() {
+            match output {
+                EngineOutput::Send { to, envelope } => {
+                    sent.push(Mail { from: NodeId::new(id), to, envelope })
+                }
+                EngineOutput::Raft(Output::Persist(write)) => {
+                    self.stored.get_mut(&id).expect("a node").write(&write);
+                    node.handle(now, Input::Persisted(write.id).into());
+                }
+                _ => {}
+            }
+        }
+        sent
+    }
 }
 
-fn recovered(id: u64, hard_state: &HardState, log: &[Entry]) -> Recovered {
+fn recovered(id: u64, Stored { hard_state, log }: &Stored) -> Recovered {
     let mut terms: Vec<TermRun> = Vec::new();
     let mut memberships = Vec::new();
     for entry in log {
@@ -335,25 +445,28 @@ struct Scope {
     forgets: bool,
 }
 
-fn explore(scope: Scope, watched: bool) -> Explored {
-    let mut explorer = Explorer::new([1u64, 2, 3], move |start| Replica::start(start, scope.heartbeats))
+fn explore(kind: Kind, scope: Scope, watched: bool) -> Explored {
+    let cluster = Cluster::form(kind);
+    let first_term = cluster.first_term();
+    let last_term = first_term + scope.terms;
+    let mut explorer = Explorer::new(IDS, move |start| Ok(Replica::start(start, &cluster, scope.heartbeats)))
         .remember(History::default(), |history, _, replica| history.remember(replica))
         .property("leader completeness", leaders_are_complete)
         .property("log matching", logs_match)
         .goal("a leader", |scene| !scene.history().leaders.is_empty())
         .goal("two reigns", |scene| scene.history().leaders.len() >= 2)
         .goal("a commit", |scene| !scene.history().committed.is_empty())
-        .goal("commits of two terms", |scene| {
+        .goal("commits of two terms", move |scene| {
             let committed = &scene.history().committed;
-            (1..=2).all(|term| committed.values().any(|id| id.term == term))
+            (1..=2).all(|term| committed.values().any(|id| id.term == first_term + term))
         })
         .deadlines(move |replica, history| {
             let status = replica.raft.status();
             // By symmetry, node 1 is the first to campaign.
-            (history.begun || replica.id == 1) && status.role != RoleKind::Leader && status.term < scope.terms
+            (history.begun || replica.id == 1) && status.role != RoleKind::Leader && status.term < last_term
         })
         .urgent(move |task| scope.disk == Disk::AtOnce && matches!(task, Task::Persist))
-        .spent(move |replica, message| scope.forgets && lasts(replica, message, scope.terms))
+        .spent(move |replica, message| scope.forgets && lasts(replica, message, last_term))
         .duplicates(if scope.disk == Disk::AtOnce { u32::MAX } else { 0 })
         .crashes(scope.crashes)
         .states_max(1_000_000_000);
@@ -363,8 +476,8 @@ fn explore(scope: Scope, watched: bool) -> Explored {
     if watched {
         explorer = explorer.watch(|level| println!("{level:?}"));
     }
-    let explored = explorer.run().unwrap_or_else(|found| panic!("{found}"));
-    println!("{explored}");
+    let explored = explorer.run().unwrap_or_else(|found| panic!("{kind:?}: {found}"));
+    println!("{kind:?}: {explored}");
     assert!(explored.complete);
     explored
 }
@@ -373,8 +486,10 @@ fn explore(scope: Scope, watched: bool) -> Explored {
 fn one_term_with_an_entry_is_safe_in_every_interleaving() {
     let scope =
         Scope { disk: Disk::AtOnce, heartbeats: true, terms: 1, proposals: 1, crashes: 0, forgets: true };
-    let explored = explore(scope, false);
-    assert!(explored.reached["a commit"] > 0, "{explored}");
+    for kind in KINDS {
+        let explored = explore(kind, scope, false);
+        assert!(explored.reached["a commit"] > 0, "{explored}");
+    }
 }
 
 #[test]
@@ -382,40 +497,49 @@ fn one_term_with_an_entry_is_safe_in_every_interleaving() {
 fn two_terms_are_safe_in_every_interleaving() {
     let scope =
         Scope { disk: Disk::AtOnce, heartbeats: false, terms: 2, proposals: 0, crashes: 1, forgets: true };
-    let explored = explore(scope, false);
-    assert!(explored.reached["commits of two terms"] > 0, "{explored}");
+    for kind in KINDS {
+        let explored = explore(kind, scope, false);
+        assert!(explored.reached["commits of two terms"] > 0, "{explored}");
+    }
 }
 
 #[test]
 fn a_slow_disk_is_safe_in_every_interleaving() {
     let scope =
         Scope { disk: Disk::Later, heartbeats: true, terms: 1, proposals: 0, crashes: 0, forgets: true };
-    let explored = explore(scope, false);
-    assert!(explored.reached["a commit"] > 0, "{explored}");
+    for kind in KINDS {
+        let explored = explore(kind, scope, false);
+        assert!(explored.reached["a commit"] > 0, "{explored}");
+    }
 }
 
 /// Keeping the messages that the search prunes must lead to no other node state or message.
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
 fn pruning_obsolete_messages_hides_no_state() {
-    for (terms, proposals, crashes) in [(1, 0, 0), (1, 1, 0), (1, 0, 1)] {
-        let scope =
-            |forgets| Scope { disk: Disk::AtOnce, heartbeats: false, terms, proposals, crashes, forgets };
-        let (kept, forgotten) = (explore(scope(false), false), explore(scope(true), false));
-        assert_eq!((kept.node_states, kept.parcels), (forgotten.node_states, forgotten.parcels));
-        let goals = |explored: &Explored| {
-            explored.reached.iter().map(|(goal, n)| (*goal, *n > 0)).collect::<Vec<_>>()
-        };
-        assert_eq!(goals(&kept), goals(&forgotten));
-        assert!(kept.states >= forgotten.states);
+    for kind in KINDS {
+        for (terms, proposals, crashes) in [(1, 0, 0), (1, 1, 0), (1, 0, 1)] {
+            let scope =
+                |forgets| Scope { disk: Disk::AtOnce, heartbeats: false, terms, proposals, crashes, forgets };
+            let kept = explore(kind, scope(false), false);
+            let forgotten = explore(kind, scope(true), false);
+            assert_eq!((kept.node_states, kept.parcels), (forgotten.node_states, forgotten.parcels));
+            let goals = |explored: &Explored| {
+                explored.reached.iter().map(|(goal, n)| (*goal, *n > 0)).collect::<Vec<_>>()
+            };
+            assert_eq!(goals(&kept), goals(&forgotten));
+            assert!(kept.states >= forgotten.states);
+        }
     }
 }
 
 #[test]
-#[ignore = "takes about 15 minutes and 3.5 GB in a release build"]
+#[ignore = "`legacy::Raft` alone takes about 15 minutes and 3.5 GB in a release build"]
 fn the_full_scope_is_safe_in_every_interleaving() {
     let scope =
         Scope { disk: Disk::AtOnce, heartbeats: false, terms: 2, proposals: 2, crashes: 1, forgets: true };
-    let explored = explore(scope, true);
-    assert!(explored.reached["commits of two terms"] > 0, "{explored}");
+    for kind in KINDS {
+        let explored = explore(kind, scope, true);
+        assert!(explored.reached["commits of two terms"] > 0, "{explored}");
+    }
 }

@@ -3,10 +3,12 @@
 //! A script in `tests/scripts` is a list of commands, each after `> ` and followed by its output. Run with
 //! `QUORATE_ACCEPT=1` to record the current output, and then review the diff.
 //!
+//! Each test runs its script on `Engine`, and the script of the same name in `tests/scripts/legacy` on `legacy::Raft`.
+//!
 //! | command | meaning |
 //! |---|---|
 //! | `cluster 3 [key=value …]` | bootstraps a cluster; keys are those of [`script::options`] |
-//! | `timeout 1` | advances to the deadline of node 1 and fires its timer |
+//! | `timeout 1` | advances to the election timeout of node 1 and fires its timer |
 //! | `run 100` | advances this many milliseconds, with all messages delivered at once; heartbeats are not shown |
 //! | `deliver [1>2 \| >2 \| 1>]` | delivers the messages in flight, in order, to, from or between nodes |
 //! | `drop …`, `double …` | drops or duplicates such messages |
@@ -19,8 +21,10 @@
 //! | `quiet …` | runs the command, and prints the state of all nodes instead of its events |
 //!
 //! The election timeout is 300 ms for node 1, 400 ms for node 2 and 500 ms for node 3. Entries are applied, loaded and
-//! snapshotted as soon as a core asks.
+//! snapshotted as soon as a core asks. The engine's control messages, such as hellos, arrive at once unless their link is cut, and
+//! are not shown.
 
+pub(crate) mod any_core;
 mod script;
 
 use script::run;

@@ -7,17 +7,26 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{BootId, Core, NodeId, Time};
+use quorate_raft::engine::{EngineInput, EngineOutput, Envelope};
 use quorate_raft::{
-    Committed, Config, Entry, EntryPayload, Event, Input, Memory, Message, Output, Payload, ProposalId, Raft,
-    ReadId, Snapshot, Storage, Write, WriteId,
+    Committed, Config, Entry, EntryPayload, Event, Input, Memory, Output, Payload, ProposalId, ReadId,
+    Snapshot, Storage, Write, WriteId,
 };
 
-/// Runs a script and compares its output with the recorded one.
+use super::any_core::{AnyCore, Kind};
+
+/// Runs a script on both kinds of node.
 pub(crate) fn run(name: &str) {
-    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/scripts").join(format!("{name}.txt"));
+    compare(Kind::Engine, &format!("tests/scripts/{name}.txt"));
+    compare(Kind::Legacy, &format!("tests/scripts/legacy/{name}.txt"));
+}
+
+/// Runs a script and compares its output with the recorded one.
+fn compare(kind: Kind, file: &str) {
+    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(file);
     let expected =
         std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-    let actual = replay(&expected);
+    let actual = replay(kind, &expected);
     if std::env::var_os("QUORATE_ACCEPT").is_some() {
         std::fs::write(&path, actual).expect("a script can be written");
         return;
@@ -29,8 +38,8 @@ pub(crate) fn run(name: &str) {
 }
 
 /// Returns the script with each command's current output.
-fn replay(script: &str) -> String {
-    let mut cluster = ScriptRunner::default();
+fn replay(kind: Kind, script: &str) -> String {
+    let mut cluster = ScriptRunner { kind, ..ScriptRunner::default() };
     let mut text = String::new();
     let mut in_output = false;
     for line in script.lines() {
@@ -61,8 +70,11 @@ fn replay(script: &str) -> String {
 
 #[derive(Default)]
 struct ScriptRunner {
+    kind: Kind,
     nodes: BTreeMap<NodeId, Node>,
-    mail: VecDeque<(NodeId, NodeId, Message)>,
+    mail: VecDeque<(NodeId, NodeId, Envelope)>,
+    /// Control messages, which are delivered as soon as their sender has no more outputs.
+    control: VecDeque<(NodeId, NodeId, Envelope)>,
     now: Time,
     boots: u64,
     asked: u64,
@@ -75,7 +87,7 @@ struct ScriptRunner {
 }
 
 struct Node {
-    raft: Option<Raft>,
+    raft: Option<AnyCore>,
     storage: Memory,
     newest: Option<WriteId>,
     machine: Vec<u8>,
@@ -89,11 +101,7 @@ impl ScriptRunner {
         let node = || NodeId::new(rest.first().expect("a node").parse().expect("a node's number"));
         match verb {
             "cluster" => self.found(&rest),
-            "timeout" => {
-                let deadline = self.nodes[&node()].raft.as_ref().and_then(Core::deadline);
-                self.now = self.now.max(deadline.expect("the node has a deadline"));
-                self.input(node(), Input::Deadline);
-            }
+            "timeout" => self.time_out(node()),
             "run" => self.run(Duration::from_millis(rest[0].parse().expect("milliseconds"))),
             "cut" => {
                 self.cuts.extend(rest.iter().map(|pattern| (*pattern).to_owned()));
@@ -161,8 +169,20 @@ impl ScriptRunner {
         let boot = BootId::new(self.boots);
         let node = self.nodes.get_mut(&id).expect("a node");
         let recovered = node.storage.recover().expect("a memory recovers");
-        node.raft = Some(Raft::new(config, recovered, boot, id.get(), self.now).expect("valid options"));
+        node.raft = Some(AnyCore::new(self.kind, config, recovered, boot, self.now));
         self.drain(id);
+    }
+
+    /// Fires a node's timer until it has a visible effect. The engine's timer also sends hellos.
+    fn time_out(&mut self, id: NodeId) {
+        for _ in 0..100 {
+            let deadline = self.nodes[&id].raft.as_ref().and_then(Core::deadline);
+            self.now = self.now.max(deadline.expect("the node has a deadline"));
+            self.input(id, Input::Deadline);
+            if !self.log.is_empty() {
+                return;
+            }
+        }
     }
 
     fn run(&mut self, lasting: Duration) {
@@ -181,7 +201,7 @@ impl ScriptRunner {
     }
 
     /// Takes the messages that a pattern names: `1>2`, `1>`, `>2`, or all.
-    fn take(&mut self, pattern: Option<&&str>) -> Vec<(NodeId, NodeId, Message)> {
+    fn take(&mut self, pattern: Option<&&str>) -> Vec<(NodeId, NodeId, Envelope)> {
         let pattern = pattern.copied().unwrap_or(">");
         let (taken, left): (Vec<_>, Vec<_>) =
             self.mail.drain(..).partition(|(from, to, _)| matches_link(pattern, *from, *to));
@@ -189,8 +209,8 @@ impl ScriptRunner {
         taken
     }
 
-    fn deliver(&mut self, from: NodeId, to: NodeId, message: Message) {
-        if self.cuts.iter().any(|pattern| matches_link(pattern, from, to)) {
+    fn deliver(&mut self, from: NodeId, to: NodeId, message: Envelope) {
+        if self.is_cut(from, to) {
             if !self.hides(&message) {
                 let _ = writeln!(self.log, "n{from} -> n{to} lost: {}", describe(&message));
             }
@@ -198,13 +218,18 @@ impl ScriptRunner {
             if !self.hides(&message) {
                 let _ = writeln!(self.log, "n{from} -> n{to}: {}", describe(&message));
             }
-            self.input(to, Input::Message { from, message });
+            self.input(to, EngineInput::Received { from, envelope: message });
         } else {
             let _ = writeln!(self.log, "n{from} -> n{to} is down: {}", describe(&message));
         }
     }
 
-    fn hides(&self, message: &Message) -> bool {
+    fn is_cut(&self, from: NodeId, to: NodeId) -> bool {
+        self.cuts.iter().any(|pattern| matches_link(pattern, from, to))
+    }
+
+    fn hides(&self, envelope: &Envelope) -> bool {
+        let Some(message) = envelope.message() else { return true };
         let is_heartbeat =
             matches!(message.payload, Payload::Heartbeat { .. } | Payload::HeartbeatReply { .. });
         self.hides_heartbeats && is_heartbeat
@@ -233,9 +258,9 @@ impl ScriptRunner {
         }
     }
 
-    fn input(&mut self, id: NodeId, input: Input) {
+    fn input(&mut self, id: NodeId, input: impl Into<EngineInput>) {
         if let Some(raft) = self.nodes.get_mut(&id).and_then(|node| node.raft.as_mut()) {
-            raft.handle(self.now, input);
+            raft.handle(self.now, input.into());
         }
         self.drain(id);
     }
@@ -243,28 +268,44 @@ impl ScriptRunner {
     fn drain(&mut self, id: NodeId) {
         let poll = |cluster: &mut Self| cluster.nodes.get_mut(&id)?.raft.as_mut()?.poll();
         while let Some(output) = poll(self) {
-            if let Some(answer) = self.output(id, output) {
-                self.input(id, answer);
+            match output {
+                EngineOutput::Send { to, envelope } => self.send(id, to, envelope),
+                EngineOutput::Raft(output) => {
+                    if let Some(answer) = self.output(id, output) {
+                        self.input(id, answer);
+                    }
+                }
+                other => panic!("n{id} has an output that no script expects: {other:?}"),
+            }
+        }
+        while let Some((from, to, envelope)) = self.control.pop_front() {
+            if !self.is_cut(from, to) {
+                self.input(to, EngineInput::Received { from, envelope });
             }
         }
     }
 
+    fn send(&mut self, from: NodeId, to: NodeId, envelope: Envelope) {
+        if envelope.message().is_none() {
+            return self.control.push_back((from, to, envelope));
+        }
+        if !self.hides(&envelope) {
+            let _ = writeln!(self.log, "n{from} sends n{to}: {}", describe(&envelope));
+        }
+        self.mail.push_back((from, to, envelope));
+    }
+
     fn output(&mut self, id: NodeId, output: Output) -> Option<Input> {
-        let hides = matches!(&output, Output::Send { message, .. } if self.hides(message));
+        let kind = self.kind;
         let node = self.nodes.get_mut(&id).expect("a node");
         let log = &mut self.log;
         let mut say = |text: String| {
             let _ = writeln!(log, "n{id} {text}");
         };
         match output {
-            Output::Send { to, message } => {
-                if !hides {
-                    say(format!("sends n{to}: {}", describe(&message)));
-                }
-                self.mail.push_back((id, to, message));
-            }
+            Output::Send { .. } => unreachable!("a message comes in an envelope"),
             Output::Persist(write) => {
-                say(format!("writes {}", outline(&write)));
+                say(format!("writes {}", outline(kind, &write)));
                 node.storage.write(&write).expect("a memory takes writes");
                 node.newest = Some(write.id);
             }
@@ -375,16 +416,25 @@ fn tell(event: &Event) -> String {
         Event::LeaderChanged { term, leader: Some(leader) } => format!("follows n{leader} in term {term}"),
         Event::LeaderChanged { term, leader: None } => format!("knows no leader in term {term}"),
         Event::Committed { index } => format!("commits {index}"),
+        Event::MembersChanged(members) => {
+            let nodes: Vec<_> = members.nodes.iter().map(|member| format!("n{}", member.id)).collect();
+            format!("has the members {}", nodes.join(" "))
+        }
         other => format!("tells {other:?}"),
     }
 }
 
-fn outline(write: &Write) -> String {
+fn outline(kind: Kind, write: &Write) -> String {
     let mut parts = Vec::new();
     if let Some(hard) = &write.hard_state {
         let vote = hard.vote.map_or("nobody".into(), |vote| format!("n{vote}"));
-        let known: Vec<_> = hard.stores.keys().map(|node| format!("n{node}")).collect();
-        parts.push(format!("term {} vote {vote} knowing [{}]", hard.term, known.join(" ")));
+        let mut part = format!("term {} vote {vote}", hard.term);
+        // Format 1 records the voters' stores here, and format 2 in the log.
+        if kind == Kind::Legacy {
+            let known: Vec<_> = hard.stores.keys().map(|node| format!("n{node}")).collect();
+            let _ = write!(part, " knowing [{}]", known.join(" "));
+        }
+        parts.push(part);
     }
     parts.extend(write.snapshot.as_ref().map(|snapshot| format!("snapshot {}", snapshot.meta.last)));
     parts.extend(write.restart_after.map(|after| format!("restart after {after}")));
@@ -394,7 +444,8 @@ fn outline(write: &Write) -> String {
     parts.join(", ")
 }
 
-fn describe(message: &Message) -> String {
+fn describe(envelope: &Envelope) -> String {
+    let message = envelope.message().expect("control messages are not shown");
     let body = match &message.payload {
         Payload::Append { previous, commit, entries } => {
             let entries: Vec<_> = entries.iter().map(entry).collect();
