@@ -1,49 +1,53 @@
 //! The sans-IO protocol engine, for custom drivers and simulators. Most programs use `Node` instead.
 
-// `Engine` only dispatches. Each part below owns its state, and works on the shared `State`.
+// To read Raft itself, start at `consensus`. `parts` lists the operational parts around it. `Engine` passes each input to one
+// of the two (this file and `dispatch`), and turns the result into outputs (`flush`).
 mod admin;
 mod admission;
 mod applier;
-mod applying;
+
+mod clocks;
 pub(crate) mod command;
 mod compat;
+mod consensus;
 #[cfg(feature = "driver")]
 pub(crate) mod deferral;
 mod dispatch;
 #[cfg(feature = "driver")]
 mod driven;
-mod election;
+mod member_list;
+mod parts;
+
 pub(crate) mod event;
 mod flush;
 mod handshake;
 mod interface;
 pub(crate) mod io;
-mod lease;
-mod membership;
+
 mod proposals;
 mod readiness;
-mod reads;
+
 mod repair;
-mod replication;
+
 #[cfg(feature = "driver")]
 mod seeded;
 mod sleep;
-mod snapshots;
+
 mod stamped;
 mod start;
-mod state;
+
 pub(crate) mod status;
 mod stop_checks;
 pub(crate) mod streams;
 pub(crate) mod tasks;
-mod transitions;
-mod trial;
+
 mod verification;
 mod versions;
 mod vocabularies;
 
 use std::hash::{Hash, Hasher};
 
+use bytes::Bytes;
 use quorate_core::Fingerprint;
 #[doc(no_inline)]
 pub use quorate_core::{BootId, Core, Time};
@@ -69,27 +73,15 @@ pub use self::tasks::{SnapshotDone, SnapshotTask};
 pub use crate::types::envelope::Envelope;
 pub use crate::types::state_machine::Checkpoint;
 
-use self::admin::Admin;
-use self::applying::Applying;
-use self::compat::format_1;
-use self::election::Election;
-use self::handshake::Handshake;
-use self::membership::Membership;
-use self::proposals::Proposals;
-use self::readiness::Readiness;
-use self::reads::Reads;
-use self::repair::Repairs;
-use self::replication::{Chunk, Replication};
-use self::sleep::Sleep;
-use self::snapshots::Snapshotting;
-use self::state::State;
+use self::consensus::replication::{self, Chunk};
+use self::consensus::{Consensus, Hooks, State};
+use self::parts::Parts;
+use self::sleep::Wake;
 use self::status::Availability;
-use self::stop_checks::StopChecks;
 use self::tasks::{Completion, Task};
-use self::trial::Trial;
-use self::verification::Verification;
 use crate::storage::streams::IN_DATABASE;
-use crate::types::entry::{EntryId, Term};
+use crate::types::entry::EntryId;
+use crate::types::error::ReadError;
 use crate::types::identity::Instance;
 use crate::types::membership::Members;
 use crate::types::read_token::ReadToken;
@@ -145,22 +137,8 @@ use crate::types::read_token::ReadToken;
 #[derive(Clone, Debug)]
 pub struct Engine {
     state: State,
-    election: Election,
-    replication: Replication,
-    membership: Membership,
-    snapshots: Snapshotting,
-    applying: Applying,
-    proposals: Proposals,
-    reads: Reads,
-    admin: Admin,
-    stop_checks: StopChecks,
-    handshake: Handshake,
-    vocabularies: vocabularies::Vocabularies,
-    readiness: Readiness,
-    verification: Verification,
-    sleep: Sleep,
-    rollback: format_1::Rollback,
-    repairs: Option<Box<Repairs>>,
+    consensus: Consensus,
+    parts: Parts,
 }
 
 impl Engine {
@@ -175,7 +153,7 @@ impl Engine {
             role: state.role(),
             leader: state.leader(),
             commit: log.commit(),
-            applied: self.applying.applied(),
+            applied: self.consensus.applying.applied(),
             durable: log.stable(),
             first: log.first(),
             last: log.last_id(),
@@ -184,36 +162,24 @@ impl Engine {
             format_version: if state.identity().instance.is_some() { 2 } else { 1 },
             format_revision: committed.revision.is_some().into(),
             application_version: committed.application_version(),
-            has_bincode_data: self.snapshots.has_bincode_data(state),
-            has_failed_migration: state.attachment.trial == Trial::Failed && trial::is_upgrading(state),
-            has_damaged_log: self.has_damaged_log(),
-            is_disputed: self.is_disputed() || verification::dispute::is_unmatched(state),
-            fault_tolerance: self.membership.fault_tolerance,
-            availability: match self.readiness.availability(
-                state,
-                self.snapshots.download_progress(),
-                self.is_asleep(),
-            ) {
-                Availability::Ready | Availability::CommitStalled
-                    if self.verification.is_starting() || state.attachment.trial.is_pending() =>
-                {
-                    Availability::CatchingUp
-                }
-                Availability::Ready if self.proposals.keep_timing_out(state) => Availability::CommitStalled,
-                availability => availability,
-            },
+            has_bincode_data: self.parts.conversion.has_bincode_data(state),
+            has_failed_migration: self.parts.versions.has_failed_migration(state),
+            has_damaged_log: self.parts.repairs.has_damaged_log(),
+            is_disputed: self.is_disputed() || self.parts.verification.is_unmatched(state),
+            fault_tolerance: self.parts.member_list.fault_tolerance(),
+            availability: self.availability(),
         }
     }
 
     /// The member list as this node knows it. Only a leader knows the lag.
     pub fn members(&self) -> Members {
-        self.membership.members(&self.state)
+        self.parts.members(&self.state)
     }
 
     /// A token that covers all entries and snapshots handed to the state machine so far. Give it to a client
     /// with the answer to its proposal or read.
     pub fn read_token(&self) -> ReadToken {
-        self.applying.read_token(&self.state)
+        self.consensus.applying.read_token(&self.state)
     }
 
     /// When this node's leader lease ends, or `None` if it holds none. The time may have passed.
@@ -225,130 +191,177 @@ impl Engine {
 
     /// Whether the node has stopped its timers; see [`Config::sleep_after`](crate::Config::sleep_after).
     pub fn is_asleep(&self) -> bool {
-        self.sleep.is_asleep()
+        self.parts.sleep.is_asleep()
     }
 
     /// The instances that a cluster restored from this one replaces.
     pub(crate) fn lineage(&self) -> Vec<Instance> {
-        self.state
-            .configuration()
-            .predecessors
-            .iter()
-            .copied()
-            .chain(self.state.identity().instance)
-            .collect()
+        let predecessors = &self.state.configuration().predecessors;
+        predecessors.iter().copied().chain(self.state.identity().instance).collect()
+    }
+
+    fn availability(&self) -> Availability {
+        let Self { state, consensus, parts } = self;
+        if parts.repairs.is_quarantined() {
+            return Availability::Quarantined;
+        }
+        let download = consensus.snapshots.download_progress();
+        match parts.readiness.availability(state, &parts.versions, download, self.is_asleep()) {
+            Availability::Ready | Availability::CommitStalled
+                if parts.verification.is_starting() || parts.versions.is_trial_pending() =>
+            {
+                Availability::CatchingUp
+            }
+            Availability::Ready if parts.proposals.keep_timing_out(state) => Availability::CommitStalled,
+            availability => availability,
+        }
+    }
+
+    /// Whether a proposal or a read of this node is pending.
+    #[inline]
+    fn has_calls(&self) -> bool {
+        self.parts.proposals.deadline().is_some() || self.consensus.reads.deadline().is_some()
     }
 
     fn input(&mut self, input: Input) {
-        let state = &mut self.state;
+        let Self { state, consensus, parts } = self;
         match input {
             Input::Message { from, message } => self.receive(from, message.into()),
-            Input::Deadline if self.sleep.is_asleep() => {}
+            Input::Deadline if parts.sleep.is_asleep() => {}
             Input::Deadline => self.check_deadlines(),
             Input::Propose { id, command } => {
-                self.proposals.propose(
-                    state,
-                    id,
-                    EncodedCommand { bytes: command, conditions: None, growth: 0 },
-                );
+                let command = EncodedCommand { bytes: command, conditions: None, growth: 0 };
+                parts.proposals.propose(state, &parts.versions, id, command);
             }
-            Input::Read { id } => self.reads.read(state, &self.applying, id, ReadLevel::Linearizable),
-            Input::Persisted(id) => {
-                if state.persisted(id) {
-                    self.replication.release_backlog(state);
-                    if self.election.persisted(state, id.sequence) {
-                        self.lead();
-                    }
-                    self.replication.advance_commit(&mut self.state);
-                }
-            }
+            Input::Read { id } => self.read(id, ReadLevel::Linearizable),
+            Input::Persisted(id) => consensus.persisted(state, parts, id),
             Input::Loaded { request, entries } => match request.purpose {
                 LoadPurpose::Send(to) => replication::entries_loaded(state, to, request, entries),
                 LoadPurpose::Apply => {
-                    if let Some(batch) = self.applying.loaded(state, request, &entries) {
+                    if let Some(batch) = consensus.applying.loaded(state, request, &entries) {
                         self.apply(batch);
                     }
                 }
             },
             Input::SnapshotLoaded { to, meta, total, offset, data } => {
-                replication::chunk_loaded(state, to, Chunk { meta, total, offset, data });
+                replication::chunk_loaded(state, parts, to, Chunk { meta, total, offset, data });
             }
-            Input::Applied(index) => self.applying.report(index),
+            Input::Applied(index) => consensus.applying.report(index),
             Input::SnapshotTaken { last, data } => {
                 let bytes = data.len() as u64;
-                self.snapshots.taken(state, last, data, Some(bytes));
+                self.snapshot_taken(last, data, Some(bytes));
             }
         }
+    }
+
+    fn read(&mut self, id: ReadId, level: ReadLevel) {
+        let Self { state, consensus, parts } = self;
+        if parts.repairs.is_quarantined() {
+            return state.outbox.push(Output::ReadFailed { id, error: ReadError::Quarantined });
+        }
+        consensus.reads.read(state, &consensus.applying, id, level);
+    }
+
+    fn admin_request(&mut self, id: u64, request: AdminRequest) {
+        let Self { state, consensus, parts } = self;
+        // Some requests have a part of their own. The others become calls that `Admin` follows up with the leader.
+        match request {
+            AdminRequest::Snapshot => return consensus.snapshots.request(state, id),
+            AdminRequest::KeepReplica => return self.keep_replica(id),
+            AdminRequest::ReserveStop(time) => {
+                let is_removed = parts.readiness.is_removed(state);
+                return parts.stop_checks.request(state, &parts.versions, id, time, is_removed);
+            }
+            AdminRequest::StepDown => parts.stop_checks.stepping_down(state),
+            AdminRequest::CommitVersion(_) => parts.versions.repeat_trial(state),
+            _ => {}
+        }
+        let (admin, mut context) = parts.admin_with_context(&mut consensus.transfer);
+        admin.request(state, &mut context, id, request);
     }
 
     fn task_done(&mut self, SnapshotDone(completion): SnapshotDone) {
-        let state = &mut self.state;
+        let Self { state, consensus, parts } = self;
         match completion {
             Completion::Taken { last, data, bytes } => {
-                self.snapshots.taken(state, last, data, Some(bytes));
+                self.snapshot_taken(last, data, Some(bytes));
                 self.finish_rewrite();
             }
             Completion::Synced { last, size_bytes } => {
-                state.attachment.database_bytes = size_bytes;
-                self.snapshots.taken(state, last, IN_DATABASE, None);
+                state.driver.database_bytes = size_bytes;
+                self.snapshot_taken(last, IN_DATABASE, None);
             }
             Completion::Damage(damage) => self.damage_found(damage),
-            Completion::NoData => self.snapshots.want_data(),
+            Completion::NoData => consensus.snapshots.want_data(),
             Completion::Stored(download, bytes) => {
-                let installed = self.snapshots.part_stored(state, download, bytes);
-                self.snapshot_installed(installed);
+                consensus.snapshot_part_stored(state, parts, download, bytes)
             }
             Completion::Garbage => state.outbox.push(Task::Remove),
             Completion::Failed(reason) => {
-                state.is_rewriting_snapshot = false;
-                self.snapshots.failed(state, reason);
+                parts.repairs.abort_rewrite();
+                consensus.snapshots.failed(state, reason);
             }
-            Completion::Tried(result) => self.trial_ended(result),
+            Completion::Tried(result) => {
+                parts.versions.trial_ended(state, result);
+                self.announce_version();
+            }
             Completion::BackedUp(has_succeeded) => self.backup_ended(has_succeeded),
             Completion::Report(event) => state.event(*event),
-            Completion::Digest(index, digest) => self.verification.digest_computed(state, index, digest),
+            Completion::Digest(index, digest) => parts.verification.digest_computed(state, index, digest),
         }
     }
 
-    fn snapshot_installed(&mut self, last: Option<EntryId>) {
-        let Some(last) = last else { return };
-        self.applying.restore(last.index);
-        self.state_replaced(last.index);
-        self.proposals.overtaken(&mut self.state, last.index);
-        self.state.event(Event::SnapshotInstalled { last });
+    fn snapshot_taken(&mut self, last: EntryId, data: Bytes, bytes: Option<u64>) {
+        let Self { state, consensus, parts } = self;
+        // The snapshot of a state that awaits its rebuild would preserve the damage.
+        if parts.repairs.rebuild_from().is_none() && consensus.snapshots.taken(state, last, data, bytes) {
+            parts.verification.require_comparison(state.now);
+        }
+    }
+
+    /// Exchanges hellos at once, because the application version that this node declares may have changed.
+    fn announce_version(&mut self) {
+        self.wake(Wake::AndTellLeader);
+        let Parts { handshake, admin, versions, clocks, .. } = &mut self.parts;
+        handshake.announce_version(&mut self.state, admin, versions, clocks);
     }
 
     fn check_deadlines(&mut self) {
         let now = self.state.now;
-        if self.election.deadline(&self.state).is_some_and(|deadline| deadline <= now) {
-            if self.state.is_leader() { self.check_quorum() } else { self.election_timeout() }
+        self.consensus.check_election_deadline(&mut self.state, &mut self.parts);
+        if self.consensus.replication.deadline(&self.state).is_some_and(|deadline| deadline <= now) {
+            self.heartbeat_due();
         }
-        if self.replication.deadline(&self.state).is_some_and(|deadline| deadline <= now) {
-            self.membership.measure_tolerance(&self.state, |node| self.sleep.is_up(node));
-            // No other node may stop while the leader has a reservation.
-            if now < self.state.reserved_until || verification::dispute::needs_other_leader(&self.state) {
-                self.membership.transfer.begin_to_any(&mut self.state);
-            }
-            let pulse = self.sleep_if_idle();
-            self.replication.heartbeat_due(&mut self.state, pulse);
-        }
-        let state = &mut self.state;
-        let download = self.snapshots.download_progress();
-        self.proposals.check_deadline(state, |state| {
-            self.verification.is_starting() || self.readiness.is_catching_up(state, download)
+        let Self { state, consensus, parts } = self;
+        let download = consensus.snapshots.download_progress();
+        parts.proposals.check_deadline(state, |state| {
+            parts.verification.is_starting() || parts.readiness.is_catching_up(state, download)
         });
-        self.stop_checks.check_deadline(state);
-        if self.proposals.awaits_leader(state) || self.reads.awaits_leader(state) {
-            self.readiness.doubt_link(state);
+        parts.stop_checks.check_deadline(state, &parts.versions);
+        if parts.proposals.awaits_leader(state) || consensus.reads.awaits_leader(state) {
+            parts.readiness.doubt_link(state);
         }
-        self.reads
-            .check_deadline(state, &self.applying, |state| self.readiness.read_refusal(state, download));
-        if !self.sleep.is_asleep() {
-            self.handshake.check_deadline(state, &self.admin);
+        consensus.reads.check_deadline(state, &consensus.applying, |state| {
+            parts.readiness.read_refusal(state, &parts.repairs, download)
+        });
+        if !parts.sleep.is_asleep() {
+            parts.handshake.check_deadline(state, &parts.admin, &parts.versions, &parts.clocks);
         }
         if self.repair_deadline().is_some_and(|deadline| deadline <= now) {
             self.continue_repair();
         }
+    }
+
+    /// On a leader: sends the heartbeats, after the periodic work that needs no timer of its own.
+    fn heartbeat_due(&mut self) {
+        let Self { state, consensus, parts } = self;
+        parts.member_list.measure_tolerance(state, &parts.sleep, &parts.repairs);
+        // No other node may stop while the leader has a reservation.
+        if parts.stop_checks.is_reserved(state) || parts.verification.needs_other_leader(state) {
+            consensus.transfer.begin_to_any(state);
+        }
+        let pulse = self.sleep_if_idle();
+        self.consensus.replication.heartbeat_due(&mut self.state, pulse);
     }
 }
 
@@ -364,43 +377,33 @@ impl Core for Engine {
         | EngineInput::Read { .. }
         | EngineInput::Admin { .. } = input
         {
-            self.wake(true);
+            self.wake(Wake::AndTellLeader);
         }
-        let state = &mut self.state;
+        let Self { state, parts, .. } = self;
         match input {
             _ if state.is_stopped() => {}
             EngineInput::Raft(input) => self.input(input),
             EngineInput::Received { from, envelope } => self.receive(from, envelope),
-            EngineInput::Propose { id, command } => self.proposals.propose(state, id, command),
-            EngineInput::Unsent(envelope) => self.proposals.unsent(state, &envelope),
-            EngineInput::Read { id, level } => self.reads.read(state, &self.applying, id, level),
-            EngineInput::Admin { id, request: AdminRequest::Snapshot } => self.snapshots.request(state, id),
-            EngineInput::Admin { id, request: AdminRequest::KeepReplica } => self.keep_replica(id),
-            EngineInput::Admin { id, request: AdminRequest::ReserveStop(time) } => {
-                let is_removed = self.readiness.is_removed(state);
-                self.stop_checks.request(state, id, time, is_removed)
+            EngineInput::Propose { id, command } => {
+                parts.proposals.propose(state, &parts.versions, id, command)
             }
-            EngineInput::Admin { id, request } => {
-                match request {
-                    AdminRequest::StepDown => self.stop_checks.stepping_down(state),
-                    AdminRequest::CommitVersion(_) => trial::repeat(state),
-                    _ => {}
-                }
-                self.admin.request(state, &mut self.membership, id, request)
-            }
-            EngineInput::DuplicateNode(node) => self.membership.duplicates.observed(state, node),
+            EngineInput::Unsent(envelope) => parts.proposals.unsent(state, &envelope),
+            EngineInput::Read { id, level } => self.read(id, level),
+            EngineInput::Admin { id, request } => self.admin_request(id, request),
+            EngineInput::DuplicateNode(node) => parts.member_list.duplicates.observed(state, node),
             EngineInput::Stranger { dialled, found } => {
-                self.handshake.stranger_found(state, &self.admin, dialled, found)
+                let Parts { handshake, admin, versions, clocks, .. } = parts;
+                handshake.stranger_found(state, admin, versions, clocks, dialled, found);
             }
-            EngineInput::WallClock(time) => state.set_wall_clock(time),
+            EngineInput::WallClock(time) => parts.clocks.set_wall_clock(state, time),
             EngineInput::Snapshot(done) => self.task_done(done),
             EngineInput::Liveness { node, is_up } => {
-                if self.sleep.liveness_changed(state, node, is_up) {
-                    self.wake(false);
+                if parts.sleep.liveness_changed(state, node, is_up) {
+                    self.wake(Wake::Alone);
                 }
             }
         }
-        self.snapshots.committed(self.state.useless_snapshot());
+        self.consensus.snapshots.abandon_redundant_download(&self.state, &self.parts);
     }
 
     #[inline]
@@ -413,22 +416,27 @@ impl Core for Engine {
     }
 
     fn deadline(&self) -> Option<Time> {
-        let state = &self.state;
-        let timers =
-            [self.election.deadline(state), self.replication.deadline(state), self.handshake.deadline(state)];
-        let calls = [self.proposals.deadline(), self.reads.deadline(), self.admin.deadline()];
-        earliest([earliest(timers), earliest(calls), self.repair_deadline(), self.stop_checks.deadline()])
-            .filter(|_| !state.is_stopped() && !self.is_asleep())
+        let Self { state, consensus, parts } = self;
+        if state.is_stopped() || self.is_asleep() {
+            return None;
+        }
+        let timers = [
+            consensus.election.deadline(state),
+            consensus.replication.deadline(state),
+            parts.handshake.deadline(state),
+        ];
+        let calls = [parts.proposals.deadline(), consensus.reads.deadline(), parts.admin.deadline()];
+        earliest([earliest(timers), earliest(calls), self.repair_deadline(), parts.stop_checks.deadline()])
     }
 
     fn fingerprint(&self) -> u64 {
-        let state = &self.state;
-        let hard = self.state.hard();
+        let Self { state, consensus, .. } = self;
+        let hard = state.hard();
         let mut hasher = Fingerprint::default();
         (hard.term, hard.vote, hard.standing, &hard.stores).hash(&mut hasher);
-        (state.role(), state.leader(), state.log.commit(), self.applying.applied()).hash(&mut hasher);
-        self.election.hash(state, &mut hasher);
-        self.replication.hash(state, &mut hasher);
+        (state.role(), state.leader(), state.log.commit(), consensus.applying.applied()).hash(&mut hasher);
+        consensus.election.hash(state, &mut hasher);
+        consensus.replication.hash(state, &mut hasher);
         state.log.hash(&mut hasher);
         state.outbox.has_unpersisted().hash(&mut hasher);
         hasher.finish()
@@ -443,6 +451,3 @@ fn earliest<const N: usize>(times: [Option<Time>; N]) -> Option<Time> {
         (a, b) => a.or(b),
     })
 }
-
-/// Messages with this term or a higher one are refused, so that incrementing a term cannot overflow.
-const TERM_MAX: Term = Term::MAX / 2;

@@ -6,10 +6,15 @@
 
 use quorate_core::{NodeId, Time};
 
-use super::membership::{self, Membership};
+use super::clocks::Clocks;
+use super::consensus::State;
+use super::consensus::leader_transfer::{LeaderTransfer, successor};
+use super::interface::CALLS_MAX;
+use super::member_list::{self, MemberList};
 use super::readiness::Readiness;
-use super::state::State;
-use super::{AdminRequest, EngineOutput, handshake, versions};
+use super::stop_checks::StopChecks;
+use super::versions::{self, Versions};
+use super::{AdminRequest, EngineOutput, handshake};
 use crate::types::envelope::Control;
 use crate::types::error::{AdminError, Misconfiguration};
 use crate::types::membership::{Change, Configuration, Members, Report};
@@ -20,6 +25,22 @@ pub(super) struct Admin {
     /// The number of the latest query.
     sequence: u64,
     next_poll: Time,
+}
+
+/// The other parts that a call needs.
+pub(super) struct Context<'a> {
+    pub(super) transfer: &'a mut LeaderTransfer,
+    pub(super) member_list: &'a MemberList,
+    pub(super) readiness: &'a Readiness,
+    pub(super) stop_checks: &'a StopChecks,
+    pub(super) versions: &'a Versions,
+    pub(super) clocks: &'a Clocks,
+}
+
+impl Context<'_> {
+    fn members(&self, state: &State) -> Members {
+        self.member_list.members(state, self.versions, self.stop_checks)
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -48,7 +69,13 @@ impl Call {
         self.sent.is_none() && self.greeted.as_ref().is_some_and(|(nodes, _)| nodes.contains(&node))
     }
 
-    fn step(&self, state: &State, report: &Report, leader: NodeId) -> Result<Step, AdminError> {
+    fn step(
+        &self,
+        state: &State,
+        versions: &Versions,
+        report: &Report,
+        leader: NodeId,
+    ) -> Result<Step, AdminError> {
         match self.request {
             AdminRequest::Members => Ok(Step::Done),
             AdminRequest::StepDown
@@ -68,19 +95,25 @@ impl Call {
             AdminRequest::Change(ref change) => {
                 self.change_step(change, report, state.config.configuration_bytes_max)
             }
-            AdminRequest::CommitVersion(version) => self.commit_step(state, report, version),
+            AdminRequest::CommitVersion(version) => self.commit_step(state, versions, report, version),
         }
     }
 
-    fn commit_step(&self, state: &State, report: &Report, version: u32) -> Result<Step, AdminError> {
+    fn commit_step(
+        &self,
+        state: &State,
+        versions: &Versions,
+        report: &Report,
+        version: u32,
+    ) -> Result<Step, AdminError> {
         if report.configuration.application_version() >= version {
             return Ok(Step::Done);
         }
         // A member that has just become ready may not have told the leader yet.
         let is_early = state.now.since(self.began)
             < state.config.election_timeout_max.min(state.config.proposal_timeout / 2);
-        match versions::requested_configuration(state, report, version) {
-            _ if state.attachment.trial.is_pending() || report.configuration.is_joint() => Ok(Step::Wait),
+        match versions.requested_configuration(state, report, version) {
+            _ if versions.is_trial_pending() || report.configuration.is_joint() => Ok(Step::Wait),
             Ok(next) => Ok(Step::Send(Control::Configure(next))),
             Err(_) if is_early || self.sent.is_some() => Ok(Step::Wait),
             Err(node) => Err(AdminError::VersionNotDeclared { node, version }),
@@ -131,7 +164,7 @@ impl Admin {
     pub(super) fn request(
         &mut self,
         state: &mut State,
-        membership: &mut Membership,
+        context: &mut Context<'_>,
         id: u64,
         request: AdminRequest,
     ) {
@@ -141,12 +174,12 @@ impl Admin {
         let mut sent = None;
         if let AdminRequest::StepDown = request {
             if state.leader() != Some(state.node()) {
-                return answer(state, id, Ok(membership.members(state)));
+                return answer(state, id, Ok(context.members(state)));
             }
-            let Some(successor) = membership::successor(state) else {
+            let Some(successor) = successor(state) else {
                 return answer(state, id, Err(AdminError::NoSuccessor));
             };
-            membership.transfer.begin_now(state, successor);
+            context.transfer.begin_now(state, successor);
             sent = Some(Control::Transfer(successor));
         }
         let token = state.unique();
@@ -155,13 +188,13 @@ impl Admin {
         self.poll_at(state.now);
     }
 
-    pub(super) fn poll(&mut self, state: &mut State, membership: &mut Membership, readiness: &Readiness) {
+    pub(super) fn poll(&mut self, state: &mut State, context: &mut Context<'_>) {
         if self.deadline().is_none_or(|deadline| deadline > state.now) {
             return;
         }
         self.poll_at(state.now + state.config.heartbeat_interval);
         for call in std::mem::take(&mut self.calls) {
-            match self.local_result(state, membership, readiness, &call) {
+            match self.local_result(state, context, &call) {
                 Some(result) => answer(state, call.id, result),
                 None => self.calls.push(call),
             }
@@ -180,8 +213,8 @@ impl Admin {
         for node in asked {
             if node != state.node() {
                 state.send_control(node, Control::Query { boot: state.boot, sequence: self.sequence });
-            } else if let Some(report) = answer_query(state) {
-                self.report_received(state, membership, readiness, node, self.sequence, &report);
+            } else if let Some(report) = answer_query(state, context.versions, context.stop_checks) {
+                self.report_received(state, context, node, self.sequence, &report);
             }
         }
     }
@@ -190,18 +223,17 @@ impl Admin {
     fn local_result(
         &self,
         state: &State,
-        membership: &Membership,
-        readiness: &Readiness,
+        context: &Context<'_>,
         call: &Call,
     ) -> Option<Result<Members, AdminError>> {
         let format_1 = state.log.last() > 0 && state.identity().instance.is_none();
         let follows = state.leader().is_some_and(|leader| leader != state.node());
         let committed = state.log.committed_configuration();
         let timeout = match &call.request {
-            AdminRequest::Members if format_1 => return Some(Ok(membership.members(state))),
-            AdminRequest::StepDown if follows => return Some(Ok(membership.members(state))),
+            AdminRequest::Members if format_1 => return Some(Ok(context.members(state))),
+            AdminRequest::StepDown if follows => return Some(Ok(context.members(state))),
             AdminRequest::StepDown => state.config.election_timeout_max,
-            _ if call.sent.is_none() && state.leader().is_none() && readiness.is_removed(state) => {
+            _ if call.sent.is_none() && state.leader().is_none() && context.readiness.is_removed(state) => {
                 return Some(Err(AdminError::Misconfigured(state.not_member())));
             }
             // A node that removed itself may never hear from a leader again.
@@ -209,7 +241,7 @@ impl Admin {
                 if state.leader().is_none() && committed.changes.contains(&call.token) =>
             {
                 match change.result(committed) {
-                    Some(result) => return Some(result.map(|()| membership.members(state))),
+                    Some(result) => return Some(result.map(|()| context.members(state))),
                     None => state.config.change_timeout,
                 }
             }
@@ -228,14 +260,14 @@ impl Admin {
     pub(super) fn report_received(
         &mut self,
         state: &mut State,
-        membership: &mut Membership,
-        readiness: &Readiness,
+        context: &mut Context<'_>,
         leader: NodeId,
         sequence: u64,
         report: &Report,
     ) {
         for mut call in std::mem::take(&mut self.calls) {
-            let step = (sequence >= call.first_query).then(|| call.step(state, report, leader));
+            let step =
+                (sequence >= call.first_query).then(|| call.step(state, context.versions, report, leader));
             let checked = |step| match &step {
                 Step::Send(Control::Configure(next)) if call.sent.is_none() => {
                     versions::check_new_members(state, next).map(|()| step)
@@ -246,7 +278,7 @@ impl Admin {
                 Ok(Step::Wait) => self.calls.push(call),
                 // The report proves that no earlier request of this call can still take effect.
                 Ok(Step::Send(Control::Configure(next)))
-                    if readiness.is_removed(state)
+                    if context.readiness.is_removed(state)
                         && call.sent.as_ref() != Some(&Control::Configure(next.clone())) =>
                 {
                     answer(state, call.id, Err(AdminError::Misconfigured(state.not_member())));
@@ -260,7 +292,7 @@ impl Admin {
                     for node in nodes {
                         let address = next.members.get(node).map_or("", |member| &member.address);
                         state.set_address(node, next.version, address);
-                        handshake::greet_new_member(state, node);
+                        handshake::greet_new_member(state, context.versions, context.clocks, node);
                     }
                 }
                 Ok(Step::Send(control)) => {
@@ -268,10 +300,16 @@ impl Admin {
                     self.calls.push(call);
                     match control {
                         Control::Configure(next) if leader == state.node() => {
-                            membership.configure_requested(state, next)
+                            member_list::change_requested(
+                                state,
+                                context.transfer,
+                                context.versions,
+                                context.clocks,
+                                next,
+                            );
                         }
                         Control::Transfer(target) if leader == state.node() => {
-                            membership.transfer.begin(state, target)
+                            context.transfer.begin(state, target)
                         }
                         control => state.send_control(leader, control),
                     }
@@ -279,7 +317,7 @@ impl Admin {
                 Ok(Step::Done) => answer(
                     state,
                     call.id,
-                    Ok(membership.duplicates.mark(state, report.members(Some(leader)))),
+                    Ok(context.member_list.duplicates.mark(state, report.members(Some(leader)))),
                 ),
                 Err(error) => answer(state, call.id, Err(error)),
             }
@@ -315,18 +353,21 @@ impl Admin {
 }
 
 /// A leader's report, once it can give a true one.
-pub(super) fn answer_query(state: &State) -> Option<Report> {
-    let leadership = state.leadership()?;
+pub(super) fn answer_query(state: &State, versions: &Versions, stop_checks: &StopChecks) -> Option<Report> {
+    can_report(state).then(|| member_list::report(state, versions, stop_checks))
+}
+
+/// Whether this node leads, and knows what is committed and which peers are reachable.
+pub(super) fn can_report(state: &State) -> bool {
+    let Some(leadership) = state.leadership() else { return false };
     // A new leader would report peers as unreachable that have had no time to answer.
     let knows_peers = leadership.peers().values().all(|peer| peer.heard.is_some())
         || state.now.since(leadership.elected()) >= state.config.election_timeout_min;
-    let is_ready =
-        leadership.has_committed_in_term(state) && !state.log.committed_configuration().is_format_1();
-    (knows_peers && is_ready).then(|| membership::report(state))
+    knows_peers
+        && leadership.has_committed_in_term(state)
+        && !state.log.committed_configuration().is_format_1()
 }
 
 pub(super) fn answer(state: &mut State, id: u64, result: Result<Members, AdminError>) {
     state.outbox.push(EngineOutput::AdminDone { id, result });
 }
-
-pub(super) const CALLS_MAX: usize = 256;

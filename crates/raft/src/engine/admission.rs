@@ -4,8 +4,8 @@ use quorate_core::{NodeId, StoreId};
 
 use super::Event;
 use super::compat::format_1;
-use super::membership::bootstrap;
-use super::state::State;
+use super::consensus::{State, bootstrap, is_from_leader};
+use super::repair::Repairs;
 use crate::storage::Standing;
 use crate::types::entry::{EntryId, Index};
 use crate::types::envelope::{Header, LogState};
@@ -14,10 +14,16 @@ use crate::types::identity::Identity;
 use crate::types::message::{Message, Payload};
 
 /// Returns false if a Raft message must be dropped.
-pub(super) fn admit(state: &mut State, from: NodeId, header: Option<Header>, message: &Message) -> bool {
+pub(super) fn admit(
+    state: &mut State,
+    repairs: &Repairs,
+    from: NodeId,
+    header: Option<Header>,
+    message: &Message,
+) -> bool {
     let is_format_1 = header.is_none();
     let header = header.unwrap_or_default();
-    if !shares_origin(state, from, message.store, &header) {
+    if !shares_origin(state, repairs, from, message.store, &header) {
         foreign_message(state, from, &header, is_from_leader(&message.payload));
         return false;
     }
@@ -30,22 +36,18 @@ pub(super) fn admit(state: &mut State, from: NodeId, header: Option<Header>, mes
     !matches!(message.payload, Payload::VoteReply { .. }) || header.receiver == Some(state.store())
 }
 
-pub(super) fn is_from_leader(payload: &Payload) -> bool {
-    matches!(
-        payload,
-        Payload::Append { .. }
-            | Payload::Commit { .. }
-            | Payload::Heartbeat { .. }
-            | Payload::Snapshot { .. }
-    )
-}
-
 /// Whether the sender's log has the same origin as this node's. An empty log fits any.
-pub(super) fn shares_origin(state: &State, from: NodeId, store: StoreId, header: &Header) -> bool {
+pub(super) fn shares_origin(
+    state: &State,
+    repairs: &Repairs,
+    from: NodeId,
+    store: StoreId,
+    header: &Header,
+) -> bool {
     let ours = state.identity().instance;
     let theirs = header.instance;
     // A node that has set its log aside still belongs to its cluster.
-    if state.is_quarantined() && state.log.last() == 0 {
+    if state.log.last() == 0 && repairs.is_quarantined() {
         return ours.zip(theirs).is_none_or(|(ours, theirs)| ours == theirs);
     }
     if (ours.is_some() && ours == theirs) || state.log.last() == 0 || header.log == LogState::Empty {

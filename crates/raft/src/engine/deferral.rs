@@ -13,13 +13,13 @@ impl Engine {
     pub(crate) fn deferral_key(&self) -> u64 {
         let state = &self.state;
         let commit = self.state.log.commit();
-        let applied = self.applying.is_restored() && self.applying.dispatched() == commit;
+        let applied = self.consensus.applying.is_restored() && self.consensus.applying.dispatched() == commit;
         // Until the last entry is committed, a message is sure to follow and to bring the status up to date.
         let mut persisted =
             (commit..state.log.last()).contains(&state.log.stable()) && !state.outbox.holds_outputs();
         let mut accepted = false;
         if let Some(leadership) = state.leadership() {
-            let is_plain = self.membership.is_settled(state) && self.admin.deadline().is_none();
+            let is_plain = self.is_membership_settled() && self.parts.admin.deadline().is_none();
             let peers = leadership.peers().values();
             // If it is no more than one voter of a majority, the leader's own write commits nothing.
             persisted &= is_plain

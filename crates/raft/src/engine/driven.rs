@@ -2,7 +2,7 @@
 
 use quorate_transport::Transport;
 
-use super::{AnyApplier, Engine, trial};
+use super::{AnyApplier, Engine};
 use crate::types::config::Config;
 use crate::types::error::Misconfiguration;
 use crate::types::identity::Identity;
@@ -19,19 +19,16 @@ impl Engine {
         let recorded = state.identity().program;
         applier.state.drops.has_read_data = program == Some(recorded);
         applier.state.drops.has_joined_empty = recorded == Identity::ANY_PROGRAM;
-        let attachment = &mut self.state.attachment;
-        attachment.unrecorded_program = program.filter(|program| *program != recorded);
-        attachment.heals = heals;
-        attachment.tries_migrations = true;
-        self.readiness.is_monitored = true;
-        attachment.releases_entries = true;
-        trial::repeat(&mut self.state);
+        state.driver.releases_entries = true;
+        self.parts.repairs.can_replace_log = heals;
+        self.parts.readiness.is_monitored = true;
+        self.parts.versions.try_migrations(state, program.filter(|program| *program != recorded));
     }
 
     /// Compares the transport's cluster ID with the stored name, and has a new name recorded. An adopted one is not recorded yet.
     pub(crate) fn bind_cluster(&mut self, transport: &dyn Transport) -> Result<(), Misconfiguration> {
         let configured = transport.local().cluster;
-        self.state.attachment.name = configured.is_named().then_some(configured);
+        self.parts.handshake.cluster_name = configured.is_named().then_some(configured);
         let configured = transport.adopted_cluster().unwrap_or(configured);
         let other = self.state.identity().name.filter(|stored| *stored != configured);
         other.map_or(Ok(()), |stored| Err(Misconfiguration::WrongCluster { stored, configured }))
@@ -39,18 +36,18 @@ impl Engine {
 
     /// Has the peers' stop checks count this node as unhealthy, for a reason that only its seed task knows.
     pub(crate) fn set_unsettled(&mut self, is_unsettled: bool) {
-        self.stop_checks.is_unsettled = is_unsettled;
+        self.parts.stop_checks.is_unsettled = is_unsettled;
     }
 
     pub(crate) fn is_quarantined(&self) -> bool {
-        self.state.is_quarantined()
+        self.parts.repairs.is_quarantined()
     }
 
     /// Frees the empty queues of a sleeping group. A process may hold thousands.
     pub(crate) fn free_buffers(&mut self) {
         self.state.outbox.free_buffers();
         self.state.log.free_buffers();
-        self.proposals.free_buffers();
+        self.parts.proposals.free_buffers();
     }
 
     pub(crate) fn config(&self) -> &Config {
@@ -60,6 +57,6 @@ impl Engine {
     /// Whether this process has voted in its cluster's first election.
     #[cfg(feature = "typed")]
     pub(crate) fn has_formed_cluster(&self) -> bool {
-        self.state.has_formed_cluster
+        self.consensus.election.has_formed_cluster()
     }
 }

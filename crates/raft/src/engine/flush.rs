@@ -1,130 +1,237 @@
 //! The steps that turn the engine's changed state into outputs, in their order.
 
-use super::{Committed, Engine, Output, membership, replication, versions};
+use super::compat::format_1;
+use super::consensus::leader_transfer::successor;
+use super::consensus::{membership, replication};
+use super::sleep::Wake;
+use super::{Committed, Engine, Output, handshake, member_list};
 
 impl Engine {
     /// Turns the inputs since the last flush into outputs: one write and one broadcast, however many there were.
     #[inline(never)]
     pub(super) fn flush(&mut self) {
         // The node must stop before it acknowledges a newer version, which could give it a vote.
-        if let Err(problem) = versions::check_own(&self.state) {
+        if let Err(problem) = self.parts.versions.check_own(&self.state) {
             return self.state.stop(problem);
         }
-        if self.state.is_quarantined() {
+
+        // The operational parts come first, because they decide whether this node serves calls.
+        if self.parts.repairs.is_quarantined() {
             self.flush_quarantine();
         }
-        let has_admin_work = self.state.attachment.replaying.is_some() || self.admin.deadline().is_some();
-        if has_admin_work || !self.membership.is_settled(&self.state) {
+        let has_admin_work = self.parts.versions.is_replaying() || self.parts.admin.deadline().is_some();
+        if has_admin_work || !self.is_membership_settled() {
             self.flush_membership();
         }
-        let has_calls = self.proposals.deadline().or(self.reads.deadline()).is_some();
-        self.readiness.update(&mut self.state, has_calls);
-        self.readiness.track_progress(&self.state, self.applying.applied());
-        if self.state.attachment.trial.is_pending() || self.state.attachment.unrecorded_program.is_some() {
+        let has_calls = self.has_calls();
+        self.parts.readiness.update(&mut self.state, has_calls);
+        self.parts.readiness.track_progress(&self.state, self.consensus.applying.applied());
+        if self.parts.versions.has_upgrade_work() {
             self.flush_upgrade();
         }
-        if self.verification.is_starting() {
-            let is_current = self.state.attachment.replaying.is_none()
-                && self.applying.is_restored()
-                && !self.readiness.is_catching_up(&self.state, self.snapshots.download_progress());
-            self.verification.continue_start(&mut self.state, is_current.then(|| self.applying.applied()));
-            self.quarantine_if_contradicted();
+        if self.parts.verification.is_starting() {
+            self.flush_first_comparison();
         }
-        if self.proposals.poll(self.state.now) {
+
+        // New calls.
+        if self.parts.proposals.poll(self.state.now) {
             self.flush_proposals();
         }
-        if !self.reads.is_idle() {
-            self.reads.flush(&mut self.state, &mut self.replication);
+        if !self.consensus.reads.is_idle() {
+            self.consensus.reads.flush(&mut self.state, &mut self.consensus.replication);
         }
+
+        // A leader writes its entries and sends them in parallel (Ongaro's thesis, section 10.2.1).
         self.state.seal_write();
         if self.state.is_leader() {
-            if self.state.attachment.has_digest && self.verification.advance(&mut self.state, &self.sleep) {
-                self.repairs.get_or_insert_default();
-                self.wake(false);
-                self.quarantine_if_contradicted();
+            if self.parts.verification.has_digest() {
+                self.flush_comparison();
             }
-            replication::flush_appends(&mut self.state);
+            replication::flush_appends(&mut self.state, &self.parts);
         }
         self.finish_resolution();
-        while self.applying.dispatched() < self.state.log.commit() {
-            let Some(batch) = self.applying.next_batch(&mut self.state, self.verification.target()) else {
-                break;
-            };
-            self.apply(batch);
+        self.flush_state_machine();
+        self.trim_cache();
+    }
+
+    /// Whether the configuration is announced and, on a leader, needs no further step.
+    #[inline]
+    pub(super) fn is_membership_settled(&self) -> bool {
+        self.parts.member_list.is_announced(&self.state)
+            && !self.consensus.transfer.is_active()
+            && membership::is_settled(&self.state)
+    }
+
+    #[cold]
+    fn flush_membership(&mut self) {
+        if self.parts.versions.finish_replay(&self.state, self.consensus.applying.applied()) {
+            self.announce_version();
         }
-        let state = &mut self.state;
-        let applying = &self.applying;
-        if self.verification.target().is_some() {
-            self.verification.request_digest_if_due(state, applying);
+        let Self { state, consensus, parts } = self;
+        if parts.member_list.announce(state, &parts.versions, &parts.stop_checks) {
+            parts.admin.poll_at(state.now);
         }
-        if state.attachment.is_on_disk {
-            self.snapshots.take_if_due(state, applying);
+        let (admin, mut context) = parts.admin_with_context(&mut consensus.transfer);
+        admin.poll(state, &mut context);
+        if state.managed && membership::may_reconfigure(state, &consensus.transfer) && self.reconfigure() {
+            handshake::greet_new_members(&mut self.state, &self.parts.versions, &self.parts.clocks);
         }
-        if !self.reads.is_idle() {
-            self.reads.release(state, applying, &self.verification);
+        self.consensus.transfer.advance(&mut self.state);
+    }
+
+    /// On a leader: takes the most urgent step that changes the configuration. Returns whether it has appended one.
+    fn reconfigure(&mut self) -> bool {
+        let Self { state, consensus, parts } = self;
+        let current = state.configuration();
+        if current.is_format_1() {
+            return format_1::upgrade_if_ready(state);
         }
-        self.snapshots.flush(state, applying, &self.membership);
-        state.log.evict();
-        if state.attachment.releases_entries {
-            let peers = state.leadership().into_iter().flat_map(|leadership| leadership.peers().values());
-            state.log.release(peers.fold(applying.dispatched(), |through, peer| through.min(peer.matched)));
+        // A leader that is losing its vote leaves the rest of the change to its successor (Ongaro's thesis, section 4.2.2).
+        if !current.binds(&current.voters, state.node(), state.store()) {
+            if let Some(successor) = successor(state) {
+                consensus.transfer.begin(state, successor);
+            }
+            return false;
+        }
+        if let Some(raised) = parts.versions.raised_configuration(state) {
+            if !parts.versions.may_commit(state, &raised) {
+                return false;
+            }
+            // No call has asked for this change, so the group may be asleep.
+            self.wake(Wake::Alone);
+            membership::append_configuration(&mut self.state, raised);
+            return true;
+        }
+        if membership::has_work(state) {
+            let report = member_list::report(state, &parts.versions, &parts.stop_checks);
+            return membership::take_next_step(state, parts, &report);
+        }
+        if !parts.versions.is_ahead_of_cluster(state) {
+            membership::settle(state);
+        }
+        false
+    }
+
+    #[cold]
+    fn flush_upgrade(&mut self) {
+        let applied = self.consensus.applying.applied();
+        let is_current = self.state.leader().is_some() && applied > 0 && self.has_caught_up();
+        let Self { state, parts, .. } = self;
+        parts.versions.continue_upgrade(state, &parts.repairs, is_current.then_some(applied));
+    }
+
+    /// Has the leader compare the state with which this node has started.
+    #[cold]
+    fn flush_first_comparison(&mut self) {
+        let applied = self.has_caught_up().then_some(self.consensus.applying.applied());
+        self.parts.verification.continue_start(&mut self.state, applied);
+        self.quarantine_if_contradicted();
+    }
+
+    /// Whether the state machine has replayed the recovered log, and the log is close to the leader's.
+    fn has_caught_up(&self) -> bool {
+        let Self { state, consensus, parts } = self;
+        !parts.versions.is_replaying()
+            && consensus.applying.is_restored()
+            && !parts.readiness.is_catching_up(state, consensus.snapshots.download_progress())
+    }
+
+    /// Appends or forwards the waiting proposals, if there is a leader.
+    fn flush_proposals(&mut self) {
+        let Self { state, consensus, parts } = self;
+        let download = consensus.snapshots.download_progress();
+        if let Some(error) = parts.readiness.proposal_refusal(state, &parts.repairs, download) {
+            parts.proposals.refuse_waiting(state, &error);
+        }
+        let is_encoded =
+            parts.proposals.encode(state, |state| parts.handshake.known_revision(state, &parts.versions));
+        let is_prepared = is_encoded && parts.vocabularies.is_introduced(state);
+        if !is_prepared {
+            parts.handshake.ask_for_revision(state, &parts.admin, &parts.versions, &parts.clocks);
+        }
+        let may_send = is_prepared && !parts.verification.is_starting();
+        if state.is_leader() {
+            if may_send && !consensus.transfer.is_active() {
+                let replication = &mut consensus.replication;
+                parts.proposals.append_waiting(
+                    state,
+                    replication,
+                    &mut parts.vocabularies,
+                    &mut parts.clocks,
+                );
+            }
+        } else if let Some(leader) = state.leader() {
+            let may_be_member = state.log.last() == 0 || state.is_member(state.node());
+            if may_send && may_be_member && !parts.readiness.is_catching_up(state, download) {
+                parts.proposals.forward_waiting(state, leader);
+            }
+            parts.proposals.finish_draining(state, leader);
+        }
+    }
+
+    /// On a leader: starts or ends a comparison of the replicas.
+    fn flush_comparison(&mut self) {
+        let Self { state, parts, .. } = self;
+        let has_diverged = parts.verification.advance(state, &parts.sleep, &parts.repairs);
+        if has_diverged {
+            parts.repairs.activate();
+            self.wake(Wake::Alone);
+            self.quarantine_if_contradicted();
         }
     }
 
     fn quarantine_if_contradicted(&mut self) {
-        if let Some(index) = self.verification.take_own_contradiction() {
+        if let Some(index) = self.parts.verification.take_own_contradiction() {
             self.contradicted(index);
             self.state.dirty = true;
         }
     }
 
-    #[cold]
-    fn flush_membership(&mut self) {
-        if versions::finish_replay(&mut self.state, self.applying.applied()) {
-            self.wake(true);
-            self.handshake.announce_version(&mut self.state, &self.admin);
+    /// Hands the committed entries to the state machine, and then the digests, reads and snapshots that wait for them.
+    fn flush_state_machine(&mut self) {
+        while self.consensus.applying.dispatched() < self.state.log.commit() {
+            let limit = self.parts.verification.target();
+            let Some(batch) = self.consensus.applying.next_batch(&mut self.state, limit) else { break };
+            self.apply(batch);
         }
-        if self.membership.announce(&mut self.state) {
-            self.admin.poll_at(self.state.now);
+        let Self { state, consensus, parts } = self;
+        let applying = &consensus.applying;
+        if parts.verification.target().is_some() {
+            parts.verification.request_digest_if_due(state, applying);
         }
-        self.admin.poll(&mut self.state, &mut self.membership, &self.readiness);
-        if let Some(raised) = self.membership.reconfigure(&mut self.state) {
-            self.wake(false);
-            membership::append_configuration(&mut self.state, raised);
+        if state.driver.is_on_disk {
+            consensus.snapshots.take_if_due(state, applying);
         }
-        self.membership.transfer.advance(&mut self.state);
-    }
-
-    /// Appends or forwards the waiting proposals, if there is a leader.
-    fn flush_proposals(&mut self) {
-        let state = &mut self.state;
-        let download = self.snapshots.download_progress();
-        if let Some(error) = self.readiness.proposal_refusal(state, download) {
-            self.proposals.refuse_waiting(state, &error);
+        if !consensus.reads.is_idle() {
+            consensus.reads.release(state, applying, parts);
         }
-        let is_encoded = self.proposals.encode(state, |state| self.handshake.known_revision(state));
-        let is_prepared = is_encoded && self.vocabularies.is_introduced(state);
-        if !is_prepared {
-            self.handshake.ask_for_revision(state, &self.admin);
+        if parts.conversion.is_bincode.is_some() {
+            parts.conversion.advance(state, applying, &mut consensus.snapshots.compaction);
         }
-        let may_send = is_prepared && !self.verification.is_starting();
-        if state.is_leader() {
-            if may_send && !self.membership.transfer.is_active() {
-                self.proposals.append_waiting(state, &mut self.replication, &mut self.vocabularies);
-            }
-        } else if let Some(leader) = state.leader() {
-            let may_be_member = state.log.last() == 0 || state.is_member(state.node());
-            if may_send && may_be_member && !self.readiness.is_catching_up(state, download) {
-                self.proposals.forward_waiting(state, leader);
-            }
-            self.proposals.finish_draining(state, leader);
-        }
+        consensus.snapshots.flush(state, applying, parts);
     }
 
     pub(super) fn apply(&mut self, mut batch: Vec<Committed>) {
-        self.snapshots.count(&self.state, &batch);
-        self.proposals.resolve(&mut self.state, &mut batch);
-        self.state.outbox.push(Output::Apply(batch));
-        self.snapshots.take_if_due(&mut self.state, &self.applying);
+        let Self { state, consensus, parts } = self;
+        consensus.snapshots.count(state, &batch);
+        parts.conversion.note(&batch);
+        parts.proposals.resolve(state, &mut batch);
+        state.outbox.push(Output::Apply(batch));
+        consensus.snapshots.take_if_due(state, &consensus.applying);
+    }
+
+    /// Drops entries from memory. The storage has been given all of them by now.
+    fn trim_cache(&mut self) {
+        let state = &mut self.state;
+        state.log.evict();
+        if state.driver.releases_entries {
+            let mut unneeded = self.consensus.applying.dispatched();
+            if let Some(leadership) = state.leadership() {
+                for peer in leadership.peers().values() {
+                    unneeded = unneeded.min(peer.matched);
+                }
+            }
+            state.log.release(unneeded);
+        }
     }
 }

@@ -2,17 +2,20 @@
 
 mod takeover;
 
-use quorate_core::{NodeId, StoreId, Time};
+use quorate_core::{ClusterId, NodeId, StoreId, Time};
 
 use self::takeover::Takeover;
 use super::admin::Admin;
-use super::membership::bootstrap;
-use super::state::State;
-use super::{EngineOutput, admission, versions};
+use super::clocks::Clocks;
+use super::consensus::State;
+use super::consensus::bootstrap;
+use super::versions::{self, Versions};
+use super::{EngineOutput, admission};
 use crate::engine::compat::format_1;
 use crate::types::entry::{Index, Term};
 use crate::types::envelope::{Control, Header, Hello, LogState, Profile};
 use crate::types::error::Misconfiguration;
+use crate::types::identity::Identity;
 use crate::types::membership::Revision;
 
 #[derive(Clone, Debug)]
@@ -24,6 +27,8 @@ pub(super) struct Handshake {
     /// The earliest time to ask the leader for a hello again.
     next_inquiry: Time,
     takeover: Takeover,
+    /// The transport's cluster ID, if it is named.
+    pub(super) cluster_name: Option<ClusterId>,
 }
 
 /// The sender of a control message.
@@ -32,29 +37,47 @@ pub(super) struct Sender {
     pub(super) term: Term,
     pub(super) store: StoreId,
     pub(super) header: Header,
+    /// Whether its log belongs to this node's cluster.
+    pub(super) shares_origin: bool,
 }
 
 impl Handshake {
     pub(super) fn new(state: &State, has_log: bool) -> Self {
         let takeover = Takeover::new(state, has_log);
-        Self { deadline: state.now, leader_version: None, next_inquiry: Time::ZERO, takeover }
+        Self {
+            deadline: state.now,
+            leader_version: None,
+            next_inquiry: Time::ZERO,
+            takeover,
+            cluster_name: None,
+        }
     }
 
     pub(super) fn deadline(&self, state: &State) -> Option<Time> {
         is_enabled(state).then_some(self.deadline)
     }
 
-    pub(super) fn leader_changed(&mut self, state: &State) {
+    pub(super) fn leader_changed(&mut self, state: &mut State) {
+        // A name that only this node has finds no leader among several voters, and so can still be corrected.
+        if state.leader().is_some() && self.cluster_name.is_some() {
+            state.set_identity(Identity { name: self.cluster_name, ..state.identity() });
+        }
         self.takeover.leader_changed(state);
     }
 
-    pub(super) fn wake(&mut self, state: &State) {
+    pub(super) fn wake(&mut self, state: &State, versions: &Versions, clocks: &Clocks) {
         self.deadline = state.now + state.config.election_timeout_min;
-        self.poll_profiles(state);
+        self.poll_profiles(state, versions, clocks);
     }
 
     /// Greets the peers that this node has no working contact with, or needs a profile from.
-    pub(super) fn check_deadline(&mut self, state: &mut State, admin: &Admin) {
+    pub(super) fn check_deadline(
+        &mut self,
+        state: &mut State,
+        admin: &Admin,
+        versions: &Versions,
+        clocks: &Clocks,
+    ) {
         if self.deadline(state).is_none_or(|deadline| deadline > state.now) {
             return;
         }
@@ -66,7 +89,7 @@ impl Handshake {
         let mut peers = state.peers();
         if let Some(leadership) = state.leadership() {
             let is_silent = |node| !leadership.peer(node).is_some_and(|peer| peer.is_reachable(state));
-            peers.retain(|node| is_silent(*node) || needs_profile(state, *node));
+            peers.retain(|node| is_silent(*node) || needs_profile(state, versions, clocks, *node));
         } else if let Some(leader) = state.leader() {
             // A new process reports its application version until a leader has answered.
             let is_new = current.revision.is_some() && self.leader_version.is_none();
@@ -76,13 +99,13 @@ impl Handshake {
         peers.sort_unstable();
         peers.dedup();
         for peer in peers {
-            greet(state, peer, admin.is_adding(peer));
+            greet(state, versions, clocks, peer, admin.is_adding(peer));
         }
     }
 
     /// On a leader that waits for its peers' versions or clocks: asks now, before the group can fall asleep.
-    pub(super) fn poll_profiles(&mut self, state: &State) {
-        if state.is_leader() && needs_profile(state, state.node()) {
+    pub(super) fn poll_profiles(&mut self, state: &State, versions: &Versions, clocks: &Clocks) {
+        if state.is_leader() && needs_profile(state, versions, clocks, state.node()) {
             self.deadline = state.now;
         }
     }
@@ -92,6 +115,8 @@ impl Handshake {
         &mut self,
         state: &mut State,
         admin: &mut Admin,
+        versions: &Versions,
+        clocks: &mut Clocks,
         sender: &Sender,
         hello: Hello,
     ) -> bool {
@@ -100,7 +125,7 @@ impl Handshake {
         }
         let from = sender.node;
         let header = &sender.header;
-        let related = admission::shares_origin(state, from, sender.store, header);
+        let related = sender.shares_origin;
         // A stranger must not redirect the traffic of a member.
         if state.contacts.address(from).is_empty() && (related || !state.is_member(from)) {
             state.set_address(from, 0, &hello.address);
@@ -110,7 +135,14 @@ impl Handshake {
         if hello.is_reply {
             state.contacts.address_works(from);
         } else {
-            let reply = own_hello(state, from, admin.is_adding(from), hello.format >= Hello::FORMAT_2_1);
+            let reply = own_hello(
+                state,
+                versions,
+                clocks,
+                from,
+                admin.is_adding(from),
+                hello.format >= Hello::FORMAT_2_1,
+            );
             send(state, from, Hello { is_reply: true, ..reply });
         }
         if !related {
@@ -127,10 +159,10 @@ impl Handshake {
         }
         let is_introduction = !hello.is_reply;
         if is_introduction {
-            self.poll_profiles(state);
+            self.poll_profiles(state, versions, clocks);
         }
         state.contacts.hello_received(from, sender.store, hello, state.now);
-        state.check_wall_clock();
+        clocks.peer_reported(state);
         check_for_lost_majority(state);
         is_introduction
     }
@@ -167,13 +199,15 @@ impl Handshake {
         &mut self,
         state: &mut State,
         admin: &Admin,
+        versions: &Versions,
+        clocks: &Clocks,
         dialled: NodeId,
         found: NodeId,
     ) {
         if is_enabled(state) && self.takeover.note_stranger(state, dialled, found) {
             let address = state.contacts.address(dialled).to_owned();
             state.set_address(found, 0, &address);
-            greet(state, found, admin.is_adding(found));
+            greet(state, versions, clocks, found, admin.is_adding(found));
         }
     }
 
@@ -183,13 +217,13 @@ impl Handshake {
     }
 
     /// The revision that a proposal may rely on, and whether it is known not to be out of date.
-    pub(super) fn known_revision(&self, state: &State) -> (Option<Revision>, bool) {
+    pub(super) fn known_revision(&self, state: &State, versions: &Versions) -> (Option<Revision>, bool) {
         if let Some(leadership) = state.leadership() {
             // The proposal follows the configuration in the log, so it cannot be committed without it.
-            let is_starting = state.attachment.replaying.is_some() || state.attachment.trial.is_pending();
+            let is_starting = versions.is_replaying() || versions.is_trial_pending();
             // A trial can end while an earlier configuration is not committed, and the next must wait for that.
-            let may_rise = (is_starting && versions::is_ahead_of_cluster(state))
-                || versions::raised_configuration(state).is_some();
+            let may_rise = (is_starting && versions.is_ahead_of_cluster(state))
+                || versions.raised_configuration(state).is_some();
             return (state.configuration().revision, leadership.has_committed_in_term(state) && !may_rise);
         }
         let committed = state.log.committed_configuration();
@@ -201,19 +235,31 @@ impl Handshake {
     }
 
     /// Asks the leader for a hello, which names its configuration.
-    pub(super) fn ask_for_revision(&mut self, state: &mut State, admin: &Admin) {
+    pub(super) fn ask_for_revision(
+        &mut self,
+        state: &mut State,
+        admin: &Admin,
+        versions: &Versions,
+        clocks: &Clocks,
+    ) {
         let is_due = self.next_inquiry <= state.now && is_enabled(state);
         if let Some(leader) = state.leader().filter(|leader| is_due && *leader != state.node()) {
             self.next_inquiry = state.now + state.config.heartbeat_interval;
-            greet(state, leader, admin.is_adding(leader));
+            greet(state, versions, clocks, leader, admin.is_adding(leader));
         }
     }
 
     /// Exchanges hellos at once, because this node declares a new version.
-    pub(super) fn announce_version(&mut self, state: &mut State, admin: &Admin) {
-        self.poll_profiles(state);
+    pub(super) fn announce_version(
+        &mut self,
+        state: &mut State,
+        admin: &Admin,
+        versions: &Versions,
+        clocks: &Clocks,
+    ) {
+        self.poll_profiles(state, versions, clocks);
         self.next_inquiry = state.now;
-        self.ask_for_revision(state, admin);
+        self.ask_for_revision(state, admin, versions, clocks);
     }
 }
 
@@ -222,26 +268,46 @@ pub(super) fn is_enabled(state: &State) -> bool {
 }
 
 /// Greets a node that this one is adding, or has just added.
-pub(super) fn greet_new_member(state: &mut State, to: NodeId) {
-    greet(state, to, true);
+pub(super) fn greet_new_member(state: &mut State, versions: &Versions, clocks: &Clocks, to: NodeId) {
+    greet(state, versions, clocks, to, true);
+}
+
+/// On a leader that has appended a configuration: greets the peers that it has never heard from. They need its address to answer.
+pub(super) fn greet_new_members(state: &mut State, versions: &Versions, clocks: &Clocks) {
+    for node in state.peers() {
+        let peer = state.leadership().and_then(|leadership| leadership.peer(node));
+        if peer.is_some_and(|peer| peer.heard.is_none()) {
+            greet_new_member(state, versions, clocks, node);
+        }
+    }
 }
 
 /// Tells a candidate this node's clock, which it needs for its first stamp.
-pub(super) fn send_profile(state: &mut State, admin: &Admin, to: NodeId) {
+pub(super) fn send_profile(
+    state: &mut State,
+    admin: &Admin,
+    versions: &Versions,
+    clocks: &Clocks,
+    to: NodeId,
+) {
     if state.managed && (state.configuration().revision.is_some() || versions::reads_format_2_1(state, to)) {
-        let hello = own_hello(state, to, admin.is_adding(to), true);
+        let hello = own_hello(state, versions, clocks, to, admin.is_adding(to), true);
         state.send_control(to, Control::Hello(Hello { is_reply: true, ..hello }));
     }
 }
 
 /// Whether a leader wants a peer's application version or clock.
-fn needs_profile(state: &State, node: NodeId) -> bool {
-    let is_missing = state.configuration().revision.is_some() && versions::reported(state, node).is_none();
-    is_missing || versions::is_ahead_of_cluster(state) || state.clocks.is_in_doubt()
+fn needs_profile(state: &State, versions: &Versions, clocks: &Clocks, node: NodeId) -> bool {
+    let is_missing = state.configuration().revision.is_some() && versions.reported(state, node).is_none();
+    is_missing || versions.is_ahead_of_cluster(state) || clocks.is_in_doubt()
 }
 
-fn greet(state: &mut State, to: NodeId, is_adding: bool) {
-    send(state, to, own_hello(state, to, is_adding, state.configuration().revision.is_some()));
+fn greet(state: &mut State, versions: &Versions, clocks: &Clocks, to: NodeId, is_adding: bool) {
+    send(
+        state,
+        to,
+        own_hello(state, versions, clocks, to, is_adding, state.configuration().revision.is_some()),
+    );
 }
 
 fn send(state: &mut State, to: NodeId, hello: Hello) {
@@ -251,11 +317,18 @@ fn send(state: &mut State, to: NodeId, hello: Hello) {
     state.send_control(to, Control::Hello(hello));
 }
 
-fn own_hello(state: &State, to: NodeId, is_adding: bool, format_2_1: bool) -> Hello {
+fn own_hello(
+    state: &State,
+    versions: &Versions,
+    clocks: &Clocks,
+    to: NodeId,
+    is_adding: bool,
+    format_2_1: bool,
+) -> Hello {
     let node = state.node();
     let configuration = state.configuration();
-    let format = versions::ready_format(state);
-    let profile = Profile { application: versions::declared(state), wall: state.clocks.for_hello(state.now) };
+    let format = versions.ready_format(state);
+    let profile = Profile { application: versions.declared(state), wall: clocks.for_hello(state.now) };
     // A peer could not take back an address from an entry that is later overwritten.
     let previous =
         state.log.configuration_at(configuration.version.saturating_sub(1).max(state.log.commit()));

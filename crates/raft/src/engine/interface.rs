@@ -160,3 +160,6 @@ impl From<Output> for EngineOutput {
         Self::Raft(output)
     }
 }
+
+/// The most pending calls of one kind of [`AdminRequest`].
+pub(super) const CALLS_MAX: usize = 256;

@@ -9,11 +9,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::{BootId, NodeId, Time};
 
-use super::applying::Applying;
+use super::clocks::Clocks;
 use super::command::{Conditions, EncodedCommand};
-use super::replication::{self, Replication};
+use super::consensus::applying::Applying;
+use super::consensus::replication::{self, Replication};
+use super::consensus::{Consensus, State};
 use super::stamped::{is_stamped, stamp, unstamp};
-use super::state::State;
+use super::versions::Versions;
 use super::vocabularies::{Vocabularies, mark_as_newer};
 use super::{Committed, Output, ProposalId};
 use crate::engine::compat::format_1;
@@ -26,6 +28,8 @@ use crate::types::message::Payload;
 /// The pending proposals, by stage.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Proposals {
+    /// Whether the commands are `Typed`, and so have both a bincode and a self-describing encoding.
+    pub(super) has_typed_commands: bool,
     /// Neither appended nor forwarded yet.
     waiting: VecDeque<Waiting>,
     /// The conditions of waiting proposals. None is handed over before these are decided.
@@ -141,13 +145,19 @@ impl Proposals {
             || self.forwarded.values().map(|forward| forward.bytes).sum::<usize>() >= FORWARD_BYTES_MAX
     }
 
-    pub(super) fn propose(&mut self, state: &mut State, id: ProposalId, command: EncodedCommand) {
+    pub(super) fn propose(
+        &mut self,
+        state: &mut State,
+        versions: &Versions,
+        id: ProposalId,
+        command: EncodedCommand,
+    ) {
         let counted = command.len();
         let EncodedCommand { bytes: mut command, conditions, .. } = command;
-        if state.attachment.marks_commands && is_version_uncommitted(state) {
+        if versions.marks_commands(state) {
             command = mark_as_newer(command);
         }
-        let stored = conditions.is_none().then(|| (command.len(), entry_bytes_max(state)));
+        let stored = conditions.is_none().then(|| (command.len(), self.entry_bytes_max(state)));
         let mut limits = [(counted, state.config.command_bytes_max)].into_iter().chain(stored);
         if let Some((len, max)) = limits.find(|(len, max)| len > max) {
             let error = ProposeError::TooLarge { len, max };
@@ -210,7 +220,7 @@ impl Proposals {
     }
 
     fn decide_conditions(&mut self, state: &mut State, revision: Option<Revision>) {
-        let max = entry_bytes_max(state);
+        let max = self.entry_bytes_max(state);
         for _ in 0..self.waiting.len() {
             let Some(Waiting { ticket, command }) = self.next_waiting() else { break };
             let conditions = self.undecided.remove(&ticket.id);
@@ -263,6 +273,7 @@ impl Proposals {
         state: &mut State,
         replication: &mut Replication,
         vocabularies: &mut Vocabularies,
+        clocks: &mut Clocks,
     ) {
         let mut entries = Vec::with_capacity(self.waiting.len());
         let proposer = (state.node(), state.boot);
@@ -278,8 +289,9 @@ impl Proposals {
                 continue;
             }
             self.place((index, state.term()), ticket);
-            entries.push(command_entry(state, index, command));
+            entries.push(command_entry(state, clocks, index, command));
         }
+        clocks.entries_appended(&entries, state.now);
         state.append(entries);
     }
 
@@ -324,9 +336,9 @@ impl Proposals {
     pub(super) fn forward_received(
         &mut self,
         state: &mut State,
-        replication: &mut Replication,
+        consensus: &mut Consensus,
         vocabularies: &mut Vocabularies,
-        is_closed: bool,
+        clocks: &mut Clocks,
         Forward { from, boot, sequence, mut commands }: Forward,
     ) {
         let sender = (from, boot);
@@ -353,7 +365,11 @@ impl Proposals {
             position += 1;
             is_fit
         });
-        let first = if is_closed { None } else { append_forwarded(state, replication, from, commands) };
+        let first = if consensus.transfer.is_drained() {
+            None
+        } else {
+            self.append_forwarded(state, &mut consensus.replication, clocks, from, commands)
+        };
         if unfit.is_empty() {
             state.send(from, Payload::Forwarded { boot, sequence, first });
         } else {
@@ -495,6 +511,42 @@ impl Proposals {
         self.sweep = (self.count > 0).then_some(next);
     }
 
+    /// On a leader: returns the index of the first command, or `None` if it refuses them all.
+    fn append_forwarded(
+        &self,
+        state: &mut State,
+        replication: &mut Replication,
+        clocks: &mut Clocks,
+        from: NodeId,
+        commands: Vec<Bytes>,
+    ) -> Option<Index> {
+        let max = self.entry_bytes_max(state);
+        let too_large = commands.iter().any(|command| command.len() > max);
+        let unsupported =
+            format_1::is_used_by_leader(state) && commands.iter().any(|command| is_stamped(command));
+        if !state.is_member(from) || too_large || unsupported || commands.is_empty() {
+            return None;
+        }
+        let last = state.log.last();
+        let bytes = commands.iter().map(|command| command.len() + ENTRY_OVERHEAD_BYTES).sum();
+        if !replication.reserve(state, last + commands.len() as u64, bytes) {
+            return None;
+        }
+        let entries = commands.into_iter().zip(last + 1..);
+        let entries: Vec<_> =
+            entries.map(|(command, index)| command_entry(state, clocks, index, command)).collect();
+        clocks.entries_appended(&entries, state.now);
+        state.append(entries);
+        Some(last + 1)
+    }
+
+    /// The largest stored command. One that fitted in bincode may be larger with names.
+    fn entry_bytes_max(&self, state: &State) -> usize {
+        let has_names = self.has_typed_commands && state.configuration().revision.is_some();
+        let factor = if has_names { 8 } else { 1 };
+        state.config.command_bytes_max.saturating_mul(factor).min(state.config.entry_bytes_max)
+    }
+
     fn fail_all(
         &mut self,
         state: &mut State,
@@ -513,50 +565,17 @@ impl Proposals {
     }
 }
 
-/// On a leader: returns the index of the first command, or `None` if it refuses them all.
-fn append_forwarded(
-    state: &mut State,
-    replication: &mut Replication,
-    from: NodeId,
-    commands: Vec<Bytes>,
-) -> Option<Index> {
-    let max = entry_bytes_max(state);
-    let too_large = commands.iter().any(|command| command.len() > max);
-    let unsupported =
-        format_1::is_used_by_leader(state) && commands.iter().any(|command| is_stamped(command));
-    if !state.is_member(from) || too_large || unsupported || commands.is_empty() {
-        return None;
-    }
-    let last = state.log.last();
-    let bytes = commands.iter().map(|command| command.len() + ENTRY_OVERHEAD_BYTES).sum();
-    if !replication.reserve(state, last + commands.len() as u64, bytes) {
-        return None;
-    }
-    let entries = commands.into_iter().zip(last + 1..);
-    state.append(entries.map(|(command, index)| command_entry(state, index, command)).collect());
-    Some(last + 1)
-}
-
-/// Whether older programs may still apply this node's commands.
-fn is_version_uncommitted(state: &State) -> bool {
-    state.attachment.application_version > Some(state.log.committed_configuration().application_version())
-}
-
 impl From<Unfit> for ProposeError {
     fn from(Unfit { reason, members }: Unfit) -> Self {
         Self::Incompatible { reason, members }
     }
 }
 
-fn command_entry(state: &State, index: Index, command: Bytes) -> Entry {
-    Entry { id: EntryId::new(state.term(), index), payload: EntryPayload::Command(stamp(state, command)) }
-}
-
-/// The largest stored command. One that fitted in bincode may be larger with names.
-fn entry_bytes_max(state: &State) -> usize {
-    let has_names = state.attachment.is_bincode.is_some() && state.configuration().revision.is_some();
-    let factor = if has_names { 8 } else { 1 };
-    state.config.command_bytes_max.saturating_mul(factor).min(state.config.entry_bytes_max)
+fn command_entry(state: &State, clocks: &Clocks, index: Index, command: Bytes) -> Entry {
+    Entry {
+        id: EntryId::new(state.term(), index),
+        payload: EntryPayload::Command(stamp(state, clocks, command)),
+    }
 }
 
 /// The most processes whose forwards a leader tracks in one term. Forwards from others are dropped.

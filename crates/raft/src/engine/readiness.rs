@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use quorate_core::{NodeId, Time};
 
-use super::state::State;
+use super::consensus::State;
+use super::repair::Repairs;
 use super::status::Availability;
+use super::versions::Versions;
 use crate::types::entry::Index;
 use crate::types::envelope::{Control, Header};
 use crate::types::error::{Misconfiguration, ProposeError, ReadError};
@@ -167,16 +169,21 @@ impl Readiness {
             || gap.is_some_and(|gap| !keeps_up || download.is_some() || is_long(gap))
     }
 
-    pub(super) fn availability(&self, state: &State, download: Download, is_asleep: bool) -> Availability {
+    /// The availability of a node that is not in quarantine.
+    pub(super) fn availability(
+        &self,
+        state: &State,
+        versions: &Versions,
+        download: Download,
+        is_asleep: bool,
+    ) -> Availability {
         let is_overdue = |(_, since)| state.now.since(since) >= state.config.proposal_timeout;
         let is_loading = state.log.last() == 0
-            || state.attachment.replaying.is_some()
+            || versions.is_replaying()
             || self.unapplied.is_some_and(is_overdue)
             // Until it has its vote back, the cluster may not survive the next restart.
             || (state.config.promote_replaced_disks && state.configuration().is_replaced(state.node(), state.store()));
-        if state.is_quarantined() {
-            Availability::Quarantined
-        } else if self.is_removed(state) {
+        if self.is_removed(state) {
             Availability::NotMember
         } else if self.has_stalled_disk(state) {
             Availability::DiskStalled
@@ -214,8 +221,13 @@ impl Readiness {
     }
 
     /// The answer for proposals that have not left this node, if waiting would not help.
-    pub(super) fn proposal_refusal(&self, state: &State, download: Download) -> Option<ProposeError> {
-        if state.is_quarantined() {
+    pub(super) fn proposal_refusal(
+        &self,
+        state: &State,
+        repairs: &Repairs,
+        download: Download,
+    ) -> Option<ProposeError> {
+        if repairs.is_quarantined() {
             return Some(ProposeError::Quarantined);
         }
         if self.is_removed(state) {
@@ -225,8 +237,13 @@ impl Readiness {
     }
 
     /// The same for reads.
-    pub(super) fn read_refusal(&self, state: &State, download: Download) -> Option<ReadError> {
-        if state.is_quarantined() {
+    pub(super) fn read_refusal(
+        &self,
+        state: &State,
+        repairs: &Repairs,
+        download: Download,
+    ) -> Option<ReadError> {
+        if repairs.is_quarantined() {
             return Some(ReadError::Quarantined);
         }
         if self.is_removed(state) {

@@ -16,21 +16,31 @@ mod suspension;
 use quorate_core::{BootId, NodeId, Time};
 
 use self::confirmation::Confirmations;
+pub(super) use self::quarantine::record_quarantine;
 use self::quarantine::{NOT_YET, Quarantine, RESTORING, memory};
 use self::suspension::Suspension;
 use super::handshake::Sender;
-use super::state::Attachment;
+
+use super::consensus::{State, replication};
+use super::sleep::Wake;
 use super::tasks::{HealStep, Task};
-use super::{Engine, Event, membership, replication};
+use super::{Engine, Event};
 use crate::storage::{Damage, Recovered};
 use crate::types::entry::{EntryPayload, Index};
 use crate::types::envelope::{Control, Dispute, Envelope, LogState, Repair};
 use crate::types::error::Misconfiguration;
 use crate::types::membership::VoterAddresses;
 
-/// Allocated at the first sign of damage, here or on a peer.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Repairs {
+    /// Whether the driver can replace a corrupt log.
+    pub(super) can_replace_log: bool,
+    /// Allocated at the first sign of damage, here or on a peer.
+    work: Option<Box<Work>>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Work {
     /// When to repeat this node's requests.
     deadline: Time,
     quarantine: Quarantine,
@@ -41,87 +51,153 @@ pub(super) struct Repairs {
     /// Until when the leader's report of a dispute holds.
     disputed_until: Option<Time>,
     suspension: Option<Suspension>,
+    /// The index of the stored snapshot, if that is corrupt.
     corrupt_snapshot: Option<Index>,
+    /// Whether the snapshot is being written again under the same index.
+    is_rewriting_snapshot: bool,
     /// The applied index of a database that was in quarantine at the start.
-    pub(super) database: Index,
+    database: Index,
 }
 
-impl Engine {
+impl Repairs {
+    fn work(&mut self) -> &mut Work {
+        self.work.get_or_insert_default()
+    }
+
+    /// Notes the first sign of damage, after which the timer of the repairs can run.
+    pub(super) fn activate(&mut self) {
+        self.work();
+    }
+
+    #[inline]
+    pub(super) fn is_quarantined(&self) -> bool {
+        self.work.as_ref().is_some_and(|work| work.quarantine.is_active())
+    }
+
+    /// While a quarantined node waits for a snapshot: the lowest index that it accepts.
+    pub(super) fn rebuild_from(&self) -> Option<Index> {
+        self.work.as_ref()?.quarantine.rebuild_from
+    }
+
     pub(super) fn has_damaged_log(&self) -> bool {
-        self.repairs.as_ref().is_some_and(|repairs| repairs.log_damage.is_some())
+        self.work.as_ref().is_some_and(|work| work.log_damage.is_some())
     }
 
-    /// Whether replicas are known to differ, with no quorum on either side.
-    pub(super) fn is_disputed(&self) -> bool {
-        self.repairs.as_ref().is_some_and(|repairs| {
-            repairs.disputed_until.is_some() || self.verification.has_found_dispute(&self.state)
-        })
+    /// Whether this node asks to replace its corrupt log.
+    fn is_replacing_log(&self) -> bool {
+        self.can_replace_log && self.has_damaged_log()
     }
 
-    /// The leader has found a dispute. It repeats the report while that lasts.
-    pub(super) fn dispute_reported(&mut self) {
-        self.repairs.get_or_insert_default().disputed_until = Some(self.state.now + memory(&self.state));
+    /// Whether a peer could safely be given this node's snapshot.
+    pub(super) fn is_snapshot_usable(&self) -> bool {
+        self.work.as_ref().is_none_or(|work| !work.quarantine.is_active() && !work.is_rewriting_snapshot)
     }
 
-    pub(super) fn forget_dispute(&mut self) {
-        if let Some(repairs) = &mut self.repairs {
-            repairs.disputed_until = None;
+    /// The snapshot that was to replace a corrupt one has failed.
+    pub(super) fn abort_rewrite(&mut self) {
+        if let Some(work) = &mut self.work {
+            work.is_rewriting_snapshot = false;
         }
     }
 
-    pub(super) fn is_suspended(&self) -> bool {
-        self.repairs.as_ref().is_some_and(|repairs| repairs.suspension.is_some())
+    /// The node has started in quarantine, with a database that has applied this index.
+    pub(super) fn note_quarantined_database(&mut self, applied: Index) {
+        self.work().database = applied;
+    }
+
+    /// The leader has found a dispute. It repeats the report while that lasts.
+    pub(super) fn dispute_reported(&mut self, state: &State) {
+        self.work().disputed_until = Some(state.now + memory(state));
+    }
+
+    pub(super) fn forget_dispute(&mut self) {
+        if let Some(work) = &mut self.work {
+            work.disputed_until = None;
+        }
+    }
+
+    /// Counts an election timeout. Returns false while a quarantined node should let another node win.
+    pub(super) fn allows_campaign(&mut self, state: &State) -> bool {
+        !self.is_quarantined() || self.work().quarantine.may_campaign(state)
+    }
+
+    /// Whether the engine handles a message. A suspended one handles few, but notes each sender as a node to ask.
+    #[inline]
+    pub(super) fn admits(&mut self, state: &State, from: NodeId, envelope: &Envelope) -> bool {
+        self.suspension().is_none_or(|suspension| suspension.admit(state, from, envelope))
+    }
+
+    #[inline]
+    fn suspension(&mut self) -> Option<&mut Suspension> {
+        self.work.as_mut()?.suspension.as_mut()
+    }
+
+    /// A leader's snapshot is installed. If a restart would restore it too, the quarantine need not survive one.
+    pub(super) fn state_replaced(&mut self, state: &mut State, index: Index) {
+        let Some(work) = &mut self.work else { return };
+        if work.quarantine.rebuild_from.take().is_some_and(|floor| index >= floor && index > work.database) {
+            // Within one write, the hard state would come first.
+            state.seal_write();
+            record_quarantine(state, false);
+        }
+    }
+}
+
+impl Engine {
+    /// Whether replicas are known to differ, with no quorum on either side.
+    pub(super) fn is_disputed(&self) -> bool {
+        let Some(work) = &self.parts.repairs.work else { return false };
+        work.disputed_until.is_some() || self.parts.verification.has_found_dispute(&self.state)
     }
 
     #[inline]
     pub(super) fn repair_deadline(&self) -> Option<Time> {
-        let repairs = self.repairs.as_ref()?;
-        let state = &self.state;
-        let is_healing = state.attachment.heals && repairs.log_damage.is_some();
-        let needs_snapshot = self.snapshots.required() > state.log.snapshot().index;
-        (is_healing || needs_snapshot || state.is_quarantined() || self.is_disputed())
-            .then_some(repairs.deadline)
+        let repairs = &self.parts.repairs;
+        let work = repairs.work.as_ref()?;
+        let needs_snapshot = self.consensus.snapshots.required() > self.state.log.snapshot().index;
+        (repairs.is_replacing_log() || needs_snapshot || repairs.is_quarantined() || self.is_disputed())
+            .then_some(work.deadline)
     }
 
     #[cold]
     pub(super) fn damage_found(&mut self, damage: Damage) {
         let state = &mut self.state;
-        let repairs = self.repairs.get_or_insert_default();
+        let work = self.parts.repairs.work();
         match damage {
             Damage::LogReplaced(recovered) => {
-                repairs.log_damage = None;
-                repairs.suspension = None;
+                work.log_damage = None;
+                work.suspension = None;
                 self.restart(*recovered);
                 self.state.event(Event::LogSetAside);
             }
-            _ if repairs.suspension.is_some() => return,
+            _ if work.suspension.is_some() => return,
             Damage::LogFailed(cause, recorded) => {
                 let voters = recorded.unwrap_or_else(|| state.configuration().voter_addresses());
                 self.suspend(cause, &voters);
             }
             Damage::NotHealable(cause) => {
-                state.attachment.heals = false;
+                self.parts.repairs.can_replace_log = false;
                 state.event(Event::Damaged { cause });
             }
             Damage::State(cause) => self.quarantine(cause),
             Damage::Snapshot(index, cause) => {
                 let newest = state.log.snapshot().index;
                 if index >= newest {
-                    repairs.corrupt_snapshot = Some(newest);
+                    work.corrupt_snapshot = Some(newest);
                 }
                 // A follower resumes a download by the index, so other bytes need another index.
-                if index >= newest && self.snapshots.required() <= newest {
-                    self.snapshots.require(newest + 1);
+                if index >= newest && self.consensus.snapshots.required() <= newest {
+                    self.consensus.snapshots.require(newest + 1);
                     state.event(Event::Damaged { cause });
                 }
             }
             Damage::Log(damage) => {
-                let was_damaged = std::mem::replace(&mut repairs.log_damage, damage.clone()).is_some();
+                let was_damaged = std::mem::replace(&mut work.log_damage, damage.clone()).is_some();
                 if let Some(cause) = damage.filter(|_| !was_damaged) {
                     state.event(Event::Damaged { cause });
                 }
-                match repairs.abandoned_through.take_if(|last| *last <= state.log.commit()) {
-                    Some(last) => self.snapshots.require_without_log(last),
+                match work.abandoned_through.take_if(|last| *last <= state.log.commit()) {
+                    Some(last) => self.consensus.snapshots.require_without_log(last),
                     // Each tick repeats the report, which must not keep the group awake.
                     None if was_damaged => return,
                     None => {}
@@ -129,65 +205,58 @@ impl Engine {
             }
             Damage::SegmentAbandoned => {
                 // The node then never needs to read the entries.
-                repairs.abandoned_through = Some(state.log.last()).filter(|last| *last > state.log.commit());
-                self.snapshots.require_without_log(state.log.commit());
+                work.abandoned_through = Some(state.log.last()).filter(|last| *last > state.log.commit());
+                self.consensus.snapshots.require_without_log(state.log.commit());
             }
         }
-        self.wake(true);
+        self.wake(Wake::AndTellLeader);
     }
 
+    /// Takes the state out of use, unless it waits for its rebuild already.
     pub(super) fn quarantine(&mut self, cause: String) {
-        if self.state.rebuild_from.is_none() {
-            self.repairs.get_or_insert_default().quarantine.begin(&mut self.state, &mut self.applying, cause);
-            self.snapshots.abort();
-            self.verification.forget_digest(&mut self.state);
+        let Self { state, consensus, parts } = self;
+        if parts.repairs.rebuild_from().is_none() {
+            parts.repairs.work().quarantine.begin(state, &mut consensus.applying, cause);
+            parts.repairs.abort_rewrite();
+            consensus.snapshots.abort();
+            parts.verification.pause();
         }
     }
 
     /// Ends a quarantine once the state is rebuilt. Until then, this node applies no proposal.
     #[cold]
     pub(super) fn flush_quarantine(&mut self) {
-        self.proposals.overtaken(&mut self.state, Index::MAX);
-        self.repairs.get_or_insert_default().quarantine.end_if_rebuilt(&mut self.state, &self.applying);
-    }
-
-    /// A leader's snapshot is installed. If a restart would restore it too, the quarantine need not survive one.
-    pub(super) fn state_replaced(&mut self, index: Index) {
-        let state = &mut self.state;
-        let database = self.repairs.as_ref().map_or(0, |repairs| repairs.database);
-        state.dissent.clear();
-        if state.rebuild_from.take().is_some_and(|floor| index >= floor && index > database) {
-            // Within one write, the hard state would come first.
-            state.seal_write();
-            state.record_quarantine(false);
+        let Self { state, consensus, parts } = self;
+        parts.proposals.overtaken(state, Index::MAX);
+        parts.repairs.work().quarantine.end_if_rebuilt(state, &consensus.applying);
+        if !parts.repairs.is_quarantined() {
+            parts.verification.resume();
         }
     }
 
     /// A leader that can commit nothing cannot get a newer index for its snapshot. A new term makes the downloads start again.
     pub(super) fn finish_rewrite(&mut self) {
-        if std::mem::take(&mut self.state.is_rewriting_snapshot) {
-            self.repairs.get_or_insert_default().corrupt_snapshot = None;
-            if self.state.is_leader() {
-                self.step_down();
-                self.set_leader(None);
-            }
+        let Self { state, consensus, parts } = self;
+        let Some(work) = parts.repairs.work.as_mut().filter(|work| work.is_rewriting_snapshot) else {
+            return;
+        };
+        work.is_rewriting_snapshot = false;
+        work.corrupt_snapshot = None;
+        if state.is_leader() {
+            consensus.resign(state, parts);
         }
     }
 
-    /// Counts an election timeout.
-    pub(super) fn quarantine_allows_campaign(&mut self) -> bool {
-        !self.state.is_quarantined()
-            || self.repairs.get_or_insert_default().quarantine.may_campaign(&self.state)
-    }
-
+    /// Continues without the log, which has failed.
     fn suspend(&mut self, cause: String, voters: &VoterAddresses) {
         if self.state.identity().instance.is_none() {
             return self.state.stop(Misconfiguration::Unrepairable { damage: cause });
         }
         self.quarantine(cause.clone());
-        let (state, repairs) = (&mut self.state, self.repairs.get_or_insert_default());
-        repairs.suspension = Some(Suspension::new(state, voters.keys().copied().collect()));
-        repairs.log_damage = Some(cause.clone());
+        let state = &mut self.state;
+        let work = self.parts.repairs.work();
+        work.suspension = Some(Suspension::new(state, voters.keys().copied().collect()));
+        work.log_damage = Some(cause.clone());
         let hard_state = state.identity().replacement(state.unique());
         self.restart(Recovered { hard_state, ..Recovered::default() });
         self.state.outbox.push(Task::Heal(HealStep::Suspend));
@@ -204,58 +273,58 @@ impl Engine {
     /// Continues as a new process would, with the same state machine in quarantine. Pending outputs are dropped.
     fn restart(&mut self, recovered: Recovered) {
         let state = &mut self.state;
-        state.set_leader(None);
+        let leader = state.leader();
+        if state.set_leader(None) {
+            self.parts.clocks.leader_changed(leader, state.now);
+        }
         let boot = BootId::new(state.unique());
         let seed = state.unique();
         let old = match Self::new(state.config.clone(), recovered, boot, seed, state.now) {
             Ok(new) => std::mem::replace(self, new),
             Err(error) => return state.stop(Misconfiguration::Unrepairable { damage: error.to_string() }),
         };
-        self.state.attachment = Attachment { replaying: None, ..old.state.attachment };
-        self.state.clocks = old.state.clocks;
-        self.sleep = old.sleep;
-        self.state.reserved_until = old.state.reserved_until;
-        self.readiness.is_monitored = old.readiness.is_monitored;
-        self.repairs
-            .insert(old.repairs.unwrap_or_default())
-            .quarantine
-            .enforce(&mut self.state, &mut self.applying);
+        self.state.driver = old.state.driver;
+        self.parts.inherit(old.parts);
+        self.parts.repairs.abort_rewrite();
+        self.parts.repairs.work().quarantine.enforce(&mut self.state, &mut self.consensus.applying);
     }
 
     /// Repeats this node's requests.
     #[cold]
     pub(super) fn continue_repair(&mut self) {
-        let (state, repairs) = (&mut self.state, self.repairs.get_or_insert_default());
-        repairs.deadline = state.now + state.config.election_timeout_min;
-        repairs.disputed_until.take_if(|until| *until <= state.now);
-        if let Some(suspension) = &mut repairs.suspension {
+        let is_healing = self.parts.repairs.is_replacing_log();
+        let state = &mut self.state;
+        let work = self.parts.repairs.work();
+        work.deadline = state.now + state.config.election_timeout_min;
+        work.disputed_until.take_if(|until| *until <= state.now);
+        if let Some(suspension) = &mut work.suspension {
             if let Err(reason) = suspension.ask(state) {
-                let cause = repairs.log_damage.as_deref().unwrap_or_default();
+                let cause = work.log_damage.as_deref().unwrap_or_default();
                 state.stop(Misconfiguration::Unrepairable { damage: format!("{reason}; here, {cause}") });
             }
             return;
         }
-        if state.is_quarantined() {
-            repairs.quarantine.announce(state);
+        if work.quarantine.is_active() {
+            work.quarantine.announce(state);
         }
-        if self.verification.has_found_dispute(state) {
+        if self.parts.verification.has_found_dispute(state) {
             state
                 .peers()
                 .into_iter()
                 .for_each(|peer| state.send_control(peer, Control::Dispute(Dispute::Open)));
         }
         let is_stuck = state.leadership().is_some_and(|leadership| leadership.quorum_needs_snapshot(state));
-        if is_stuck && repairs.corrupt_snapshot == Some(self.applying.dispatched()) {
-            state.is_rewriting_snapshot |= self.snapshots.rewrite(state, &self.applying);
+        if is_stuck && work.corrupt_snapshot == Some(self.consensus.applying.dispatched()) {
+            work.is_rewriting_snapshot |= self.consensus.snapshots.rewrite(state, &self.consensus.applying);
         }
-        let is_healing = state.attachment.heals && repairs.log_damage.is_some();
-        let wanted = self.snapshots.required().max(repairs.quarantine.floor());
+
+        let wanted = self.consensus.snapshots.required().max(work.quarantine.floor());
         if let Some(leadership) = state.leadership() {
             // A new leader has yet to hear which of its peers are damaged too.
-            let hands_over = (is_healing || state.is_quarantined())
+            let hands_over = (is_healing || work.quarantine.is_active())
                 && state.now.since(leadership.elected()) >= memory(state);
-            if let Some(successor) = membership::successor(state).filter(|_| hands_over) {
-                self.membership.transfer.begin(state, successor);
+            if hands_over {
+                self.consensus.transfer.begin_to_any(state);
             }
             self.extend_log(wanted);
         } else if let Some(leader) = state.leader().filter(|_| state.identity().instance.is_some()) {
@@ -269,25 +338,15 @@ impl Engine {
     }
 
     fn extend_log(&mut self, index: Index) {
-        if self.state.is_leader() && self.state.log.last() < index && !self.membership.transfer.is_active() {
+        if self.state.is_leader() && self.state.log.last() < index && !self.consensus.transfer.is_active() {
             self.state.append_payload(EntryPayload::Blank);
         }
-    }
-
-    /// Whether a suspended engine handles a message. It notes the sender as a node to ask.
-    #[cold]
-    pub(super) fn admit_while_suspended(&mut self, from: NodeId, envelope: &Envelope) -> bool {
-        self.repairs
-            .get_or_insert_default()
-            .suspension
-            .as_mut()
-            .is_none_or(|suspension| suspension.admit(&self.state, from, envelope))
     }
 
     /// All processes that the seed expects have answered, and none has this cluster's log.
     #[cfg(feature = "driver")]
     pub(crate) fn cluster_is_missing(&mut self, processes: usize) {
-        if let Some(suspension) = self.repairs.as_mut().and_then(|repairs| repairs.suspension.as_mut()) {
+        if let Some(suspension) = self.parts.repairs.suspension() {
             suspension.cluster_is_missing(&self.state, processes);
         }
     }
@@ -299,9 +358,9 @@ impl Engine {
         if sender.header.instance.is_none() || sender.header.instance != state.identity().instance {
             return;
         }
-        let repairs = self.repairs.get_or_insert_default();
+        let work = self.parts.repairs.work();
         let from_leader = state.leader() == Some(from) && sender.term == state.term();
-        match (message, &mut repairs.suspension) {
+        match (message, &mut work.suspension) {
             (Repair::Confirmed(boot), suspension)
                 if boot == state.boot && (from_leader || suspension.is_some()) =>
             {
@@ -314,18 +373,18 @@ impl Engine {
             }
             (Repair::LogDamaged(boot), None) => {
                 if sender.header.log == LogState::Empty {
-                    repairs.quarantine.peer_announced(state, from);
+                    work.quarantine.peer_announced(state, from);
                 }
 
                 // Lower IDs heal first, and a leader cannot, so a damaged one hands over to a higher ID.
-                if !state.is_quarantined() && (repairs.log_damage.is_none() || from < state.node()) {
+                if !work.quarantine.is_active() && (work.log_damage.is_none() || from < state.node()) {
                     replication::peer_is_damaged(state, from, state.now + memory(state));
                 }
-                let is_confirmed = repairs.confirmations.request(state, &repairs.quarantine, sender, boot);
+                let is_confirmed = work.confirmations.request(state, &work.quarantine, sender, boot);
                 if is_confirmed {
                     state.send_control(from, Control::Repair(Repair::Confirmed(boot)));
                 }
-                if (is_confirmed && repairs.confirmations.involve_majority(state))
+                if (is_confirmed && work.confirmations.involve_majority(state))
                     || matches!(state.problem(), Some(Misconfiguration::MajorityLost { .. }))
                 {
                     state.send_control(from, Control::Repair(Repair::MajorityLost(boot)));
@@ -333,26 +392,26 @@ impl Engine {
             }
             (Repair::Quarantined(floor), None) => {
                 if floor != RESTORING {
-                    repairs.quarantine.peer_announced(state, from);
+                    work.quarantine.peer_announced(state, from);
                 }
                 replication::peer_is_damaged(state, from, state.now + memory(state));
                 if state.is_leader() && floor != NOT_YET && floor <= state.log.last() {
-                    self.snapshots.require(floor);
-                    replication::rebuild_requested(state, from, floor);
+                    self.consensus.snapshots.require(floor);
+                    replication::rebuild_requested(state, &self.parts, from, floor);
                     self.peer_awaits_rebuild(from);
                 }
             }
             (Repair::Extend(index), None) => self.extend_log(index),
             (Repair::Contradicted(index), None) if from_leader => self.contradicted(index),
-            (Repair::Disputed, None) if from_leader => self.dispute_reported(),
+            (Repair::Disputed, None) if from_leader => self.parts.repairs.dispute_reported(state),
             _ => {}
         }
     }
 
     pub(super) fn contradicted(&mut self, index: Index) {
-        if self.state.config.quarantine && self.verification.gave_digest_at(index) {
+        if self.state.config.quarantine && self.parts.verification.gave_digest_at(index) {
             self.quarantine(format!("a majority has another state at entry {index}"));
-            self.state.record_quarantine(true);
+            record_quarantine(&mut self.state, true);
             self.state.outbox.push(Task::KeepState);
         }
     }

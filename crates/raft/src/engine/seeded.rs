@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_core::NodeId;
 
-use super::state::Role;
+use super::consensus::state::Role;
 use super::{Engine, Status, admin};
 use crate::types::identity::{Identity, Instance};
 use crate::types::membership::Report;
@@ -53,10 +53,10 @@ impl Engine {
             stalled: members
                 .keys()
                 .copied()
-                .filter(|node| self.membership.is_stalled(state, *node))
+                .filter(|node| self.parts.member_list.is_stalled(state, *node))
                 .collect(),
-            counted: self.stop_checks.counted(state),
-            report: admin::answer_query(state),
+            counted: self.parts.stop_checks.counted(state),
+            report: admin::answer_query(state, &self.parts.versions, &self.parts.stop_checks),
         }
     }
 

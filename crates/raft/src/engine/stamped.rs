@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::state::State;
+use super::clocks::Clocks;
+use super::consensus::State;
 use crate::types::session_id::SessionId;
 use crate::types::state_machine::ledger::Stamp;
 use crate::types::state_machine::nanos;
@@ -140,15 +141,15 @@ pub(super) fn application_command(bytes: &[u8]) -> Option<&[u8]> {
 }
 
 /// On a leader: fills in the clocks of a stamped command.
-pub(super) fn stamp(state: &State, command: Bytes) -> Bytes {
+pub(super) fn stamp(state: &State, clocks: &Clocks, command: Bytes) -> Bytes {
     if !is_stamped(&command) || state.configuration().is_format_1() {
         return command;
     }
-    let Stamp { wall, monotonic } = state.read_clocks();
+    let Stamp { wall, monotonic } = clocks.read(state);
     let mut command = BytesMut::from(command);
-    let mut clocks = &mut command[MAGIC.len()..KIND_AT];
-    clocks.put_u64_le(wall);
-    clocks.put_u64_le(monotonic);
+    let mut fields = &mut command[MAGIC.len()..KIND_AT];
+    fields.put_u64_le(wall);
+    fields.put_u64_le(monotonic);
     command.freeze()
 }
 

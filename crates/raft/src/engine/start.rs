@@ -1,23 +1,15 @@
 //! Creates an engine from recovered state, and attaches its state machine.
 
-use super::admin::Admin;
-use super::applying::Applying;
 use super::compat::format_1;
-use super::election::Election;
-use super::handshake::Handshake;
-use super::membership::Membership;
-use super::proposals::Proposals;
-use super::readiness::Readiness;
-use super::reads::Reads;
-use super::replication::Replication;
-use super::sleep::Sleep;
-use super::snapshots::Snapshotting;
-use super::state::{Attachment, State};
-use super::stop_checks::StopChecks;
+use super::consensus::state::Driver;
+use super::consensus::{Consensus, State};
+use super::parts::Parts;
+use super::repair::record_quarantine;
 use super::tasks::Task;
 use super::verification::Verification;
+use super::versions::Versions;
 use super::vocabularies::Vocabularies;
-use super::{AnyApplier, Applier, BootId, Engine, Event, Snapshots, Time, versions};
+use super::{AnyApplier, Applier, BootId, Engine, Event, Snapshots, Time};
 use crate::storage::{Recovered, Storage};
 use crate::types::config::Config;
 use crate::types::error::{ConfigError, Misconfiguration, StartError};
@@ -82,25 +74,9 @@ impl Engine {
         if state.config.format_version == 1 {
             format_1::form_cluster(&mut state);
         }
-        Ok(Self {
-            election: Election::new(&mut state),
-            replication: Replication::default(),
-            membership: Membership::default(),
-            snapshots: Snapshotting::default(),
-            applying: Applying::new(state.log.snapshot().index),
-            proposals: Proposals::default(),
-            reads: Reads::default(),
-            admin: Admin::default(),
-            stop_checks: StopChecks::default(),
-            handshake: Handshake::new(&state, has_log),
-            vocabularies: Vocabularies::default(),
-            readiness: Readiness::default(),
-            verification: Verification::default(),
-            sleep: Sleep::default(),
-            rollback: format_1::Rollback::default(),
-            repairs: None,
-            state,
-        })
+        let consensus = Consensus::new(&mut state);
+        let parts = Parts::new(&state, has_log);
+        Ok(Self { state, consensus, parts })
     }
 
     /// Turns on streamed snapshots and on-disk state machines. Call it before any other method.
@@ -127,27 +103,27 @@ impl Engine {
     ) -> Result<Snapshots, Misconfiguration> {
         let database_bytes = applier.size_bytes();
         let facts = &applier.state.facts;
-        let state = &mut self.state;
+        let Self { state, parts, .. } = self;
         let files = storage.snapshot_files();
-        state.attachment = Attachment {
-            application_version: Some(facts.application_version),
-            replaying: Some(state.log.last()).filter(|end| *end > 0),
+        state.driver = Driver {
+            runs_snapshot_tasks: true,
             has_snapshot_files: files.is_some(),
             is_on_disk: facts.is_on_disk,
             database_bytes,
-            has_digest: applier.state.has_digest,
-            has_type_layout: facts.type_layout.is_some(),
-            is_bincode: facts.is_bincode,
-            has_vocabulary: facts.vocabulary.is_some(),
-            marks_commands: facts.schema.is_exact() && facts.has_typed_commands,
-            ..Attachment::default()
+            releases_entries: false,
         };
-        self.vocabularies = Vocabularies::new(facts.vocabulary.clone());
+        let marks_commands = facts.schema.is_exact() && facts.has_typed_commands;
+        parts.versions =
+            Versions::new(state, facts.application_version, facts.vocabulary.is_some(), marks_commands);
+        parts.vocabularies = Vocabularies::new(facts.vocabulary.clone());
+        parts.verification = Verification::new(applier.state.has_digest, facts.type_layout.is_some());
+        parts.conversion.is_bincode = facts.is_bincode;
+        parts.proposals.has_typed_commands = facts.is_bincode.is_some();
         if applier.uses_time() {
-            state.clocks.enable();
+            parts.clocks.enable();
         }
-        versions::check_own(state)?;
-        self.verification.start(state);
+        parts.versions.check_own(state)?;
+        parts.verification.start(state);
         self.resume(applier)?;
         applier.keep_files_in(files.clone());
         Ok(Snapshots::new(files, self.state.boot, self.state.config.snapshot_part_bytes))
@@ -158,7 +134,7 @@ impl Engine {
         let applied = applier.applied();
         let lineage = self.lineage();
         let state = &mut self.state;
-        let snapshot = self.applying.dispatched();
+        let snapshot = self.consensus.applying.dispatched();
         let has_data = applied.index > 0 || applier.state.damage.is_some();
         let is_from_backup = state.is_newly_recovered() && snapshot == state.log.last();
         if is_from_backup && has_data && applier.state.instance() != state.identity().instance {
@@ -166,7 +142,7 @@ impl Engine {
         }
         if applier.is_on_disk() && !has_data && snapshot == 0 && state.log.last() > 0 {
             // A new database replays the whole log. An empty log stays in quarantine, which binds it to its cluster.
-            state.record_quarantine(false);
+            record_quarantine(state, false);
         }
         let is_behind = applied.index < snapshot;
         let is_related = applier.state.instance().is_none_or(|instance| lineage.contains(&instance));
@@ -189,7 +165,7 @@ impl Engine {
                 self.quarantine(
                     cause.unwrap_or_else(|| "its state was not rebuilt before it stopped".to_owned()),
                 );
-                self.repairs.get_or_insert_default().database = applied.index;
+                self.parts.repairs.note_quarantined_database(applied.index);
             }
             // If the stored snapshot has no data, its restore leads to the quarantine.
             Some(cause) if snapshot > 0 => state.event(Event::Damaged { cause }),
@@ -198,9 +174,9 @@ impl Engine {
             None => {
                 state.outbox.cancel_restore();
                 state.log.set_commit(applied.index);
-                self.applying.resume(applied.index);
+                self.consensus.applying.resume(applied.index);
                 if applied.index > snapshot {
-                    self.snapshots.resume(state);
+                    self.consensus.snapshots.resume(state);
                 }
             }
         }

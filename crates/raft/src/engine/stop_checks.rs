@@ -18,11 +18,14 @@ use std::time::Duration;
 use quorate_core::{NodeId, Time};
 
 use self::survey::{Survey, Voter};
-use super::admin::{CALLS_MAX, answer};
+use super::admin::answer;
+use super::consensus::State;
+use super::consensus::replication;
 use super::handshake::Sender;
-use super::state::State;
+use super::interface::CALLS_MAX;
+use super::member_list;
 use super::status::{Availability, Status};
-use super::{membership, replication};
+use super::versions::Versions;
 use crate::types::envelope::{Control, Obstacle, StopCheck};
 use crate::types::error::AdminError;
 
@@ -30,6 +33,8 @@ use crate::types::error::AdminError;
 pub(super) struct StopChecks {
     checks: Vec<Check>,
     next_poll: Time,
+    /// Until when this node may stop without asking again.
+    reserved_until: Time,
     /// A node steps down just before it stops, whether or not it has asked.
     stepping_down_until: Time,
     /// When each other voter last said that it is ready. For this node: when it last heard of any check.
@@ -53,6 +58,17 @@ impl StopChecks {
         (!self.checks.is_empty()).then_some(self.next_poll)
     }
 
+    /// Keeps the reservation of the engine that this one replaces.
+    pub(super) fn inherit(&mut self, old: &Self) {
+        self.reserved_until = old.reserved_until;
+    }
+
+    /// Whether this node has a reservation.
+    #[inline]
+    pub(super) fn is_reserved(&self, state: &State) -> bool {
+        state.now < self.reserved_until
+    }
+
     pub(super) fn stepping_down(&mut self, state: &State) {
         self.stepping_down_until = state.now + state.config.election_timeout_max;
     }
@@ -60,7 +76,7 @@ impl StopChecks {
     /// Whether this node has a reservation, or is asking for one.
     #[inline]
     pub(super) fn may_stop(&self, state: &State) -> bool {
-        state.now < state.reserved_until || self.checks.iter().any(Check::reserves)
+        self.is_reserved(state) || self.checks.iter().any(Check::reserves)
     }
 
     /// For each node that an answer may have counted on: how long ago that check has certainly ended.
@@ -70,7 +86,14 @@ impl StopChecks {
         self.last_counted.iter().map(|(node, at)| (*node, state.now.since(*at + longest))).collect()
     }
 
-    pub(super) fn request(&mut self, state: &mut State, id: u64, reservation: Duration, is_removed: bool) {
+    pub(super) fn request(
+        &mut self,
+        state: &mut State,
+        versions: &Versions,
+        id: u64,
+        reservation: Duration,
+        is_removed: bool,
+    ) {
         if self.checks.len() >= CALLS_MAX {
             return answer(state, id, Err(AdminError::Overloaded));
         }
@@ -84,7 +107,7 @@ impl StopChecks {
         match if is_removed { Some(Ok(())) } else { result_by_role(state) } {
             // The leader could be about to promote this learner.
             Some(Ok(())) if !is_removed && state.leader().is_some() => {}
-            Some(result) => return check.finish(state, result),
+            Some(result) => return self.finish(state, versions, &check, result),
             None => {}
         }
         if self.checks.is_empty() {
@@ -95,7 +118,7 @@ impl StopChecks {
         self.checks.push(check);
     }
 
-    pub(super) fn check_deadline(&mut self, state: &mut State) {
+    pub(super) fn check_deadline(&mut self, state: &mut State, versions: &Versions) {
         if self.deadline().is_none_or(|deadline| deadline > state.now) {
             return;
         }
@@ -103,7 +126,8 @@ impl StopChecks {
         for check in std::mem::take(&mut self.checks) {
             let end = check.began + state.config.election_timeout_max.saturating_mul(2);
             if end <= state.now {
-                check.finish(state, result_by_role(state).unwrap_or_else(|| check.survey.result(state)));
+                let result = result_by_role(state).unwrap_or_else(|| check.survey.result(state));
+                self.finish(state, versions, &check, result);
             } else {
                 self.next_poll = self.next_poll.min(end);
                 check.ask(state);
@@ -116,6 +140,7 @@ impl StopChecks {
     pub(super) fn received(
         &mut self,
         state: &mut State,
+        versions: &Versions,
         own: &Status,
         sender: &Sender,
         number: u64,
@@ -153,7 +178,10 @@ impl StopChecks {
         let Some(at) = at else { return };
         let result = match result_by_role(state) {
             Some(_) if !self.checks[at].survey.has_leader(state) => return,
-            Some(result) => return self.checks.remove(at).finish(state, result),
+            Some(result) => {
+                let check = self.checks.remove(at);
+                return self.finish(state, versions, &check, result);
+            }
             None => self.checks[at].survey.result(state),
         };
         // The lower ID goes first.
@@ -161,15 +189,28 @@ impl StopChecks {
             && from < state.node()
             && self.checks[at].reserves();
         if result.is_ok() || yields {
-            self.checks.remove(at).finish(state, result.map_err(|_| format!("node {from} is about to stop")));
+            let check = self.checks.remove(at);
+            self.finish(state, versions, &check, result.map_err(|_| format!("node {from} is about to stop")));
         }
+    }
+
+    /// Answers a check. A yes starts its reservation.
+    fn finish(&mut self, state: &mut State, versions: &Versions, check: &Check, result: Result<(), String>) {
+        let result = match result {
+            Ok(()) => {
+                self.reserved_until = self.reserved_until.max(state.now + check.reservation);
+                Ok(member_list::report(state, versions, self).members(state.leader()))
+            }
+            Err(reason) => Err(AdminError::UnsafeToStop(reason)),
+        };
+        answer(state, check.id, result);
     }
 
     fn reply(&self, state: &mut State, own: &Status, origin: NodeId, number: u64) {
         let version = state.configuration().version;
         let is_healthy = own.availability == Availability::Ready && !own.has_damaged_log;
         let obstacle = match own.leader.filter(|_| is_healthy && !self.is_unsettled) {
-            _ if state.now < state.reserved_until.max(self.stepping_down_until) => Obstacle::Stopping,
+            _ if state.now < self.reserved_until.max(self.stepping_down_until) => Obstacle::Stopping,
             _ if self.checks.iter().any(Check::reserves) => Obstacle::Reserving,
             None => Obstacle::Unhealthy,
             Some(_) if version > own.commit => Obstacle::Changing,
@@ -196,14 +237,6 @@ impl StopChecks {
 }
 
 impl Check {
-    fn finish(&self, state: &mut State, result: Result<(), String>) {
-        if result.is_ok() {
-            state.reserved_until = state.reserved_until.max(state.now + self.reservation);
-        }
-        let members = |()| membership::report(state).members(state.leader());
-        answer(state, self.id, result.map(members).map_err(AdminError::UnsafeToStop));
-    }
-
     fn reserves(&self) -> bool {
         !self.reservation.is_zero()
     }

@@ -3,7 +3,7 @@
 //! The leader names its last index, which no node has applied beyond. Each node computes a digest when it has applied
 //! exactly that entry, and the leader compares them. A round that a message or a node misses is only repeated.
 
-pub(super) mod dispute;
+mod dispute;
 mod requests;
 mod resolution;
 mod round;
@@ -12,22 +12,35 @@ mod startup;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_core::{NodeId, Time};
+use quorate_core::{NodeId, StoreId, Time};
 
 use self::resolution::{RequestedBackup, Resolution};
 pub(super) use self::round::digest_tag;
 use self::round::{Digest, Round, Verdict};
 use self::startup::Startup;
-use super::applying::Applying;
-use super::replication::Progress;
+use super::consensus::State;
+use super::consensus::applying::Applying;
+use super::consensus::replication::Progress;
+use super::repair::Repairs;
 use super::sleep::Sleep;
-use super::state::State;
 use super::{EngineOutput, Event};
 use crate::types::entry::{Index, Term};
 use crate::types::envelope::{Comparison, Control, Repair};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Verification {
+    /// Whether the state machine computes digests.
+    has_digest: bool,
+    /// Whether the tags of digests tell the state's types apart.
+    has_type_layout: bool,
+    /// Whether the state is in quarantine, and so has no digest to give.
+    is_paused: bool,
+    /// The stores whose digests differ from this node's, with no quorum known on either side.
+    dissent: BTreeMap<NodeId, StoreId>,
+    /// Only replicas of other application versions were compared with this one since its start, and they differ.
+    has_no_match: bool,
+    /// On a leader: when it was elected or last took a snapshot, until the replicas have been compared after that.
+    uncompared_since: Option<Time>,
     /// The index at which this node owes a digest.
     target: Option<Index>,
     round: Option<Box<Round>>,
@@ -61,6 +74,20 @@ pub(super) struct Verification {
 }
 
 impl Verification {
+    pub(super) fn new(has_digest: bool, has_type_layout: bool) -> Self {
+        Self { has_digest, has_type_layout, ..Self::default() }
+    }
+
+    /// Continues with the state machine of the engine that this one replaces. That state machine is in quarantine.
+    pub(super) fn inherit(&mut self, old: &Self) {
+        *self = Self { is_paused: true, ..Self::new(old.has_digest, old.has_type_layout) };
+    }
+
+    #[inline]
+    pub(super) fn has_digest(&self) -> bool {
+        self.has_digest
+    }
+
     /// Has a peer checked again even if the log is unchanged, because it may have rebuilt its state.
     pub(super) fn peer_restarted(&mut self, node: NodeId) {
         self.verified.remove(&node);
@@ -68,7 +95,8 @@ impl Verification {
 
     /// On a leader: whether a round of this term has left a dispute open. One from an earlier term may be settled.
     pub(super) fn has_found_dispute(&self, state: &State) -> bool {
-        self.judged == state.term() && (dispute::is_open(state) || (self.lacks_majority && state.is_leader()))
+        self.judged == state.term()
+            && (self.is_dispute_open(state) || (self.lacks_majority && state.is_leader()))
     }
 
     pub(super) fn gave_digest_at(&self, index: Index) -> bool {
@@ -81,10 +109,12 @@ impl Verification {
             .and_then(|(index, is_contradicted)| std::mem::take(is_contradicted).then_some(*index))
     }
 
-    /// The state is about to be replaced.
-    pub(super) fn forget_digest(&mut self, state: &mut State) {
+    /// The state has entered quarantine, so all that is known about it is void.
+    pub(super) fn pause(&mut self) {
+        self.is_paused = true;
         self.is_unconfirmed = false;
-        state.is_unmatched = false;
+        self.has_no_match = false;
+        self.dissent.clear();
         self.answered = None;
         self.target = None;
         self.round = None;
@@ -93,23 +123,27 @@ impl Verification {
         self.backup = None;
     }
 
+    /// The state is rebuilt.
+    pub(super) fn resume(&mut self) {
+        self.is_paused = false;
+    }
+
     /// The index beyond which nothing may be applied, because a digest is owed there.
     pub(super) fn target(&self) -> Option<Index> {
         self.target
     }
 
     /// On a leader: ends a round that is complete or overdue, or starts one. Returns whether a replica has diverged.
-    pub(super) fn advance(&mut self, state: &mut State, sleep: &Sleep) -> bool {
-        let (Some(leadership), true) = (state.leadership(), state.attachment.has_digest) else {
-            return false;
-        };
+    pub(super) fn advance(&mut self, state: &mut State, sleep: &Sleep, repairs: &Repairs) -> bool {
+        debug_assert_eq!(self.is_paused, repairs.is_quarantined(), "a quarantine pauses the comparisons");
+        let Some(leadership) = state.leadership() else { return false };
         let Some(interval) = state.config.divergence_check_interval else { return false };
         let is_urgent = state.config.quarantine
             && (self.judged != state.term()
                 || !self.waiting.is_empty()
                 || (self.affordable <= state.now
                     && self.ended.as_ref().is_some_and(|round| round.needs_repeat(state)))
-                || dispute::holds_back_snapshot(state, leadership));
+                || self.holds_back_snapshot(state, leadership));
         let Some(round) = self.round.as_ref().filter(|round| round.term == state.term()) else {
             let index = state.log.last();
             // A group that is about to sleep has no later chance.
@@ -125,7 +159,7 @@ impl Verification {
             if is_requested {
                 self.verified.clear();
             }
-            let can_answer = !state.is_quarantined() && !matches!(self.startup, Startup::Computing(..));
+            let can_answer = !self.is_paused && !matches!(self.startup, Startup::Computing(..));
             if (is_due || is_requested) && can_answer && !sleep.is_asleep() && self.has_unverified_peer(state)
             {
                 self.last = index;
@@ -133,7 +167,14 @@ impl Verification {
                 let term = state.term();
                 let began = state.now;
                 let digests = BTreeMap::new();
-                self.round = Some(Box::new(Round { term, index, began, took: None, digests }));
+                self.round = Some(Box::new(Round {
+                    term,
+                    index,
+                    began,
+                    took: None,
+                    digests,
+                    has_type_layout: self.has_type_layout,
+                }));
                 broadcast(state, &Control::Verify(index));
                 self.digest_requested(state, index);
             }
@@ -157,8 +198,8 @@ impl Verification {
         let mut outliers = round.outliers(state.node());
         self.verified = round.digests().map(|(node, _)| (node, index)).collect();
         let ended = self.round.take().expect("the round was just looked at");
-        let is_repaired = self.conclude(state, ended, is_complete);
-        if !outliers.is_empty() && !outliers.contains(&state.node()) && dispute::is_open(state) {
+        let is_repaired = self.conclude(state, repairs, ended, is_complete);
+        if !outliers.is_empty() && !outliers.contains(&state.node()) && self.is_dispute_open(state) {
             outliers.push(state.node());
         }
         let is_resolving = self.resolution.as_ref().is_some_and(|resolution| !resolution.is_finished());
@@ -179,10 +220,20 @@ impl Verification {
     }
 
     /// Acts on a round that has ended. Returns whether a quorum has one state, and the other replicas are quarantined.
-    fn conclude(&mut self, state: &mut State, round: Box<Round>, is_complete: bool) -> bool {
-        let is_repaired = state.config.quarantine && self.judge(state, &round, is_complete);
-        if let Some(resolution) = &mut self.resolution {
-            resolution.round_ended(state, &round);
+    fn conclude(
+        &mut self,
+        state: &mut State,
+        repairs: &Repairs,
+        round: Box<Round>,
+        is_complete: bool,
+    ) -> bool {
+        let is_repaired = state.config.quarantine && self.judge(state, repairs, &round, is_complete);
+        let is_chosen =
+            self.resolution.as_mut().is_some_and(|resolution| resolution.round_ended(state, &round));
+        if is_chosen {
+            // The operator's choice stands in for a majority, so the leader may send its snapshot.
+            self.dissent.clear();
+            self.has_no_match = false;
         }
         if state.config.quarantine {
             self.ended = Some(round);
@@ -200,7 +251,7 @@ impl Verification {
         };
         let time = match self.waiting.iter().any(is_awaited) {
             true => state.config.change_timeout,
-            false if dispute::is_open(state) => {
+            false if self.is_dispute_open(state) => {
                 usual.saturating_mul(1 << self.incomplete.min(INCOMPLETE_MAX))
             }
             false => return Duration::ZERO,
@@ -209,7 +260,7 @@ impl Verification {
     }
 
     /// Tells the nodes that a quorum contradicts. Returns whether a quorum agrees.
-    fn judge(&mut self, state: &mut State, round: &Round, is_complete: bool) -> bool {
+    fn judge(&mut self, state: &mut State, repairs: &Repairs, round: &Round, is_complete: bool) -> bool {
         let agreed = round.agreed(state);
         let own = round.digests.get(&state.node()).copied().flatten();
         for node in agreed.into_iter().flat_map(|agreed| round.differing_from(agreed)) {
@@ -231,15 +282,14 @@ impl Verification {
         }
         // The replica that differed may only be down.
         if round.digests().count() > 1 {
-            state.is_unmatched = self.is_unconfirmed && round.is_unmatched(state, state.node());
+            self.has_no_match = self.is_unconfirmed && round.is_unmatched(state, state.node());
         }
-        state
-            .dissent
+        self.dissent
             .retain(|node, _| agreed.is_none() && round.digests.get(node).is_none_or(Option::is_none));
         let differing = own.into_iter().flat_map(|own| round.differing_from(own));
         for node in differing.chain(round.outliers(state.node())).filter(|_| agreed.is_none()) {
             let store = state.leadership().and_then(|leadership| leadership.peer(node)?.store);
-            state.dissent.extend(store.map(|store| (node, store)));
+            self.dissent.extend(store.map(|store| (node, store)));
         }
         // One replica that never answers must not keep another from catching up.
         self.judged = round.term;
@@ -248,7 +298,7 @@ impl Verification {
             round.differing_from(agreed).all(|node| node != state.node())
                 && !(self.is_unconfirmed && own.is_some_and(|own| own.1 != agreed.1))
         }) {
-            dispute::state_compared(state, round.began);
+            self.state_compared(state, repairs, round.began);
         }
         agreed.is_some()
     }
@@ -263,8 +313,7 @@ impl Verification {
 
     /// Whether a leader must stay awake to check its last entries. It does not wait long for a round that is stuck.
     pub(super) fn is_busy(&self, state: &State) -> bool {
-        let Some(interval) = state.config.divergence_check_interval.filter(|_| state.attachment.has_digest)
-        else {
+        let Some(interval) = state.config.divergence_check_interval.filter(|_| self.has_digest) else {
             return false;
         };
         match self.round.as_ref().filter(|round| round.term == state.term()) {
@@ -285,7 +334,7 @@ impl Verification {
         }
         self.requested = Some((index, None));
         self.requested_in = state.term();
-        if state.attachment.has_digest && !state.is_quarantined() {
+        if self.has_digest && !self.is_paused {
             self.target = Some(index);
         } else {
             self.digest_computed(state, index, None);
@@ -307,7 +356,7 @@ impl Verification {
     }
 
     pub(super) fn digest_computed(&mut self, state: &mut State, index: Index, digest: Option<Digest>) {
-        let digest = digest.filter(|_| !state.is_quarantined());
+        let digest = digest.filter(|_| !self.is_paused);
         self.answered = digest.map(|_| (index, false));
         if let Some((_, answer)) = self.requested.as_mut().filter(|(at, _)| *at == index) {
             *answer = Some(digest);
@@ -343,17 +392,17 @@ impl Verification {
             *known = digest.or(*known);
         }
     }
-}
 
-/// Whether replicas are compared, and quarantined if they differ.
-fn is_enforced(state: &State) -> bool {
-    state.config.quarantine && compares_replicas(state)
-}
+    /// Whether replicas are compared, and quarantined if they differ.
+    fn is_enforced(&self, state: &State) -> bool {
+        state.config.quarantine && self.compares_replicas(state)
+    }
 
-fn compares_replicas(state: &State) -> bool {
-    state.attachment.has_digest
-        && state.config.divergence_check_interval.is_some()
-        && state.log.committed_configuration().revision.is_some()
+    fn compares_replicas(&self, state: &State) -> bool {
+        self.has_digest
+            && state.config.divergence_check_interval.is_some()
+            && state.log.committed_configuration().revision.is_some()
+    }
 }
 
 fn broadcast(state: &mut State, control: &Control) {

@@ -1,25 +1,193 @@
 //! Format 2.1 and application versions. Members report both in their hellos, and the leader commits what all support.
 
-use quorate_core::NodeId;
+mod trial;
 
-use super::state::State;
-use super::trial::Trial;
+use quorate_core::{NodeId, Time};
+
+use self::trial::Trial;
+use super::consensus::State;
 use crate::types::entry::Index;
 use crate::types::envelope::Hello;
 use crate::types::error::{AdminError, Misconfiguration};
 use crate::types::membership::{Configuration, Report, Revision};
 
-/// The highest format that this node is ready to use, for its hellos.
-pub(super) fn ready_format(state: &State) -> u8 {
-    let wants = state.attachment.application_version.is_some()
-        && state.config.format_revision >= 1
-        && state.config.format_version >= 2;
-    if !wants && state.configuration().revision.is_none() {
-        2
-    } else if state.attachment.has_vocabulary {
-        Hello::FORMAT_VOCABULARY
-    } else {
-        Hello::FORMAT_2_1
+/// What this node's program supports, and how far it has shown that it can read the node's data.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Versions {
+    /// `None` for a driver that has attached no applier.
+    application_version: Option<u32>,
+    /// Whether this node describes its command type to its peers.
+    has_vocabulary: bool,
+    /// Whether its commands are marked while its application version is not committed.
+    marks_commands: bool,
+    /// The end of the log at the start, until it is applied.
+    replaying: Option<Index>,
+    tries_migrations: bool,
+    trial: Trial,
+    /// When the last trial ended.
+    tried_at: Time,
+    /// The state's application version at the trial. That of a restored backup can be ahead of the cluster's.
+    state_version: u32,
+    /// This program, until the identity records that it has read the node's data.
+    unrecorded_program: Option<u32>,
+}
+
+impl Versions {
+    pub(super) fn new(
+        state: &State,
+        application_version: u32,
+        has_vocabulary: bool,
+        marks_commands: bool,
+    ) -> Self {
+        Self {
+            application_version: Some(application_version),
+            has_vocabulary,
+            marks_commands,
+            replaying: Some(state.log.last()).filter(|end| *end > 0),
+            ..Self::default()
+        }
+    }
+
+    /// The same program on a node that has given up its log.
+    pub(super) fn without_replay(self) -> Self {
+        Self { replaying: None, ..self }
+    }
+
+    /// Whether the state machine has yet to apply the log with which the node started.
+    #[inline]
+    pub(super) fn is_replaying(&self) -> bool {
+        self.replaying.is_some()
+    }
+
+    /// Whether this node's commands need a mark, because older programs may still apply them.
+    #[inline]
+    pub(super) fn marks_commands(&self, state: &State) -> bool {
+        self.marks_commands
+            && self.application_version > Some(state.log.committed_configuration().application_version())
+    }
+
+    /// The highest format that this node is ready to use, for its hellos.
+    pub(super) fn ready_format(&self, state: &State) -> u8 {
+        let wants = self.application_version.is_some()
+            && state.config.format_revision >= 1
+            && state.config.format_version >= 2;
+        if !wants && state.configuration().revision.is_none() {
+            2
+        } else if self.has_vocabulary {
+            Hello::FORMAT_VOCABULARY
+        } else {
+            Hello::FORMAT_2_1
+        }
+    }
+
+    /// The application version that this node reports. A program that cannot read or migrate the node's data must not raise the
+    /// cluster's, because that would also lock out the program that can.
+    pub(super) fn declared(&self, state: &State) -> u32 {
+        let own = self.application_version.unwrap_or(0);
+        let is_proven = self.replaying.is_none() && self.trial == Trial::Passed;
+        if is_proven || state.log.last() == 0 {
+            own
+        } else {
+            own.min(state.configuration().application_version())
+        }
+    }
+
+    /// Ends the replay once the recovered log is applied. Returns whether the node now declares more than the cluster has.
+    pub(super) fn finish_replay(&mut self, state: &State, applied: Index) -> bool {
+        self.replaying.take_if(|end| applied >= state.log.last().min(*end)).is_some()
+            && self.is_ahead_of_cluster(state)
+    }
+
+    /// The application version that a node has last reported.
+    pub(super) fn reported(&self, state: &State, node: NodeId) -> Option<u32> {
+        if node == state.node() {
+            return Some(self.declared(state));
+        }
+        Some(state.contacts.get(node)?.profile?.1.application)
+    }
+
+    /// The revision of a cluster that these nodes form.
+    pub(super) fn first_revision(
+        &self,
+        state: &State,
+        mut nodes: impl Iterator<Item = NodeId> + Clone,
+    ) -> Option<Revision> {
+        let is_ready = |node| node == state.node() || reads_format_2_1(state, node);
+        let application = nodes.clone().map(|node| self.reported(state, node).unwrap_or(0)).min()?;
+        (self.ready_format(state) >= Hello::FORMAT_2_1 && nodes.all(is_ready))
+            .then_some(Revision { since: 0, application })
+    }
+
+    /// Whether this node supports more than the cluster has.
+    pub(super) fn is_ahead_of_cluster(&self, state: &State) -> bool {
+        let current = state.configuration();
+        match current.revision {
+            Some(revision) => self.application_version > Some(revision.application),
+            None => self.ready_format(state) >= Hello::FORMAT_2_1 && !current.is_format_1(),
+        }
+    }
+
+    /// On a leader: the lowest version among the members, if all have just reported theirs.
+    pub(super) fn supported(&self, state: &State) -> Option<u32> {
+        let mut application = self.declared(state);
+        for node in state.configuration().members.keys().filter(|node| **node != state.node()) {
+            // An older report may come from a process that has since been rolled back.
+            let (at, profile) = state.contacts.get(*node)?.profile?;
+            if state.now.since(at) > state.config.election_timeout_max {
+                return None;
+            }
+            application = application.min(profile.application);
+        }
+        Some(application)
+    }
+
+    /// On a leader: the next configuration, if all members have just reported more than the cluster has.
+    pub(super) fn raised_configuration(&self, state: &State) -> Option<Configuration> {
+        let current = state.configuration();
+        if !self.is_ahead_of_cluster(state) || current.is_joint() {
+            return None;
+        }
+        let allowed = if state.config.manual_version_commit { self.state_version } else { u32::MAX };
+        let application = self.supported(state)?.min(allowed);
+        let since = match current.revision {
+            Some(revision) if revision.application >= application => return None,
+            Some(revision) => revision.since,
+            None => state.log.last() + 1,
+        };
+        let next = with_revision(current, Revision { since, application });
+        (next.stored_bytes_max() <= state.config.configuration_bytes_max).then_some(next)
+    }
+
+    /// For an operator's commit: the next configuration, or a member that is not ready for it.
+    pub(super) fn requested_configuration(
+        &self,
+        state: &State,
+        report: &Report,
+        version: u32,
+    ) -> Result<Configuration, NodeId> {
+        let current = &report.configuration;
+        let is_ready = |node: &NodeId| match *node == state.node() {
+            true => self.declared(state) >= version,
+            false => report
+                .replicas
+                .get(node)
+                .is_some_and(|it| it.lag.is_some() && it.application >= Some(version)),
+        };
+        match (current.members.keys().find(|node| !is_ready(node)), current.revision) {
+            (None, Some(revision)) => {
+                Ok(with_revision(current, Revision { application: version, ..revision }))
+            }
+            (node, _) => Err(node.copied().unwrap_or(state.node())),
+        }
+    }
+
+    /// Fails if the newest configuration needs a newer application version than this node has.
+    pub(super) fn check_own(&self, state: &State) -> Result<(), Misconfiguration> {
+        let cluster = state.configuration().application_version();
+        match self.application_version {
+            Some(own) if own < cluster => Err(Misconfiguration::ApplicationTooOld { own, cluster }),
+            _ => Ok(()),
+        }
     }
 }
 
@@ -29,102 +197,6 @@ pub(super) fn reads_format_2_1(state: &State, node: NodeId) -> bool {
     hello.is_some_and(|(_, hello)| hello.format >= Hello::FORMAT_2_1)
 }
 
-/// The application version that this node reports. A program that cannot read or migrate the node's data must not raise the
-/// cluster's, because that would also lock out the program that can.
-pub(super) fn declared(state: &State) -> u32 {
-    let own = state.attachment.application_version.unwrap_or(0);
-    let is_proven = state.attachment.replaying.is_none() && state.attachment.trial == Trial::Passed;
-    if is_proven || state.log.last() == 0 {
-        own
-    } else {
-        own.min(state.configuration().application_version())
-    }
-}
-
-/// Ends the replay once the recovered log is applied. Returns whether the node now declares more than the cluster has.
-pub(super) fn finish_replay(state: &mut State, applied: Index) -> bool {
-    state.attachment.replaying.take_if(|end| applied >= state.log.last().min(*end)).is_some()
-        && is_ahead_of_cluster(state)
-}
-
-/// The application version that a node has last reported.
-pub(super) fn reported(state: &State, node: NodeId) -> Option<u32> {
-    if node == state.node() {
-        return Some(declared(state));
-    }
-    Some(state.contacts.get(node)?.profile?.1.application)
-}
-
-/// The revision of a cluster that these nodes form.
-pub(super) fn first_revision(
-    state: &State,
-    mut nodes: impl Iterator<Item = NodeId> + Clone,
-) -> Option<Revision> {
-    let is_ready = |node| node == state.node() || reads_format_2_1(state, node);
-    let application = nodes.clone().map(|node| reported(state, node).unwrap_or(0)).min()?;
-    (ready_format(state) >= Hello::FORMAT_2_1 && nodes.all(is_ready))
-        .then_some(Revision { since: 0, application })
-}
-
-/// Whether this node supports more than the cluster has.
-pub(super) fn is_ahead_of_cluster(state: &State) -> bool {
-    let current = state.configuration();
-    match current.revision {
-        Some(revision) => state.attachment.application_version > Some(revision.application),
-        None => ready_format(state) >= Hello::FORMAT_2_1 && !current.is_format_1(),
-    }
-}
-
-/// On a leader: the lowest version among the members, if all have just reported theirs.
-pub(super) fn supported(state: &State) -> Option<u32> {
-    let mut application = declared(state);
-    for node in state.configuration().members.keys().filter(|node| **node != state.node()) {
-        // An older report may come from a process that has since been rolled back.
-        let (at, profile) = state.contacts.get(*node)?.profile?;
-        if state.now.since(at) > state.config.election_timeout_max {
-            return None;
-        }
-        application = application.min(profile.application);
-    }
-    Some(application)
-}
-
-/// On a leader: the next configuration, if all members have just reported more than the cluster has.
-pub(super) fn raised_configuration(state: &State) -> Option<Configuration> {
-    let current = state.configuration();
-    if !is_ahead_of_cluster(state) || current.is_joint() {
-        return None;
-    }
-    let allowed = if state.config.manual_version_commit { state.attachment.state_version } else { u32::MAX };
-    let application = supported(state)?.min(allowed);
-    let since = match current.revision {
-        Some(revision) if revision.application >= application => return None,
-        Some(revision) => revision.since,
-        None => state.log.last() + 1,
-    };
-    let next = with_revision(current, Revision { since, application });
-    (next.stored_bytes_max() <= state.config.configuration_bytes_max).then_some(next)
-}
-
-/// For an operator's commit: the next configuration, or a member that is not ready for it.
-pub(super) fn requested_configuration(
-    state: &State,
-    report: &Report,
-    version: u32,
-) -> Result<Configuration, NodeId> {
-    let current = &report.configuration;
-    let is_ready = |node: &NodeId| match *node == state.node() {
-        true => declared(state) >= version,
-        false => {
-            report.replicas.get(node).is_some_and(|it| it.lag.is_some() && it.application >= Some(version))
-        }
-    };
-    match (current.members.keys().find(|node| !is_ready(node)), current.revision) {
-        (None, Some(revision)) => Ok(with_revision(current, Revision { application: version, ..revision })),
-        (node, _) => Err(node.copied().unwrap_or(state.node())),
-    }
-}
-
 fn with_revision(current: &Configuration, revision: Revision) -> Configuration {
     let mut next = Configuration { revision: Some(revision), ..current.clone() };
     if next.changes.is_empty() && !next.predecessors.is_empty() {
@@ -132,15 +204,6 @@ fn with_revision(current: &Configuration, revision: Revision) -> Configuration {
         next.changes.push(0);
     }
     next
-}
-
-/// Fails if the newest configuration needs a newer application version than this node has.
-pub(super) fn check_own(state: &State) -> Result<(), Misconfiguration> {
-    let cluster = state.configuration().application_version();
-    match state.attachment.application_version {
-        Some(own) if own < cluster => Err(Misconfiguration::ApplicationTooOld { own, cluster }),
-        _ => Ok(()),
-    }
 }
 
 /// Refuses to add an empty node that has reported an older version than the cluster's.

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use quorate_core::schema::{Misfit, Shape, Vocabulary};
 use quorate_core::{BootId, NodeId, Time};
 
+use super::consensus::State;
 use super::stamped;
-use super::state::State;
 use crate::types::envelope::{Control, Hello, Unfit};
 
 /// A vocabulary with its encoding.

@@ -3,14 +3,16 @@
 
 use quorate_core::Time;
 
-use crate::engine::applying::Applying;
-use crate::engine::snapshots::compaction::Compaction;
-use crate::engine::state::State;
+use crate::engine::consensus::State;
+use crate::engine::consensus::applying::Applying;
+use crate::engine::consensus::snapshots::compaction::Compaction;
 use crate::engine::{Committed, stamped};
 use crate::types::entry::{EntryPayload, Index};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Conversion {
+    /// Recognizes a bincode command. `None` if the state machine's commands are not `Typed`.
+    pub(crate) is_bincode: Option<fn(&[u8]) -> bool>,
     /// The last bincode command that was applied. One that was in flight can follow the change of format.
     last: Index,
     /// The snapshots that were started for this purpose, and the earliest time for another.
@@ -21,8 +23,8 @@ pub(crate) struct Conversion {
 }
 
 impl Conversion {
-    pub(crate) fn note(&mut self, state: &State, entries: &[Committed]) {
-        let Some(is_bincode) = state.attachment.is_bincode else { return };
+    pub(crate) fn note(&mut self, entries: &[Committed]) {
+        let Some(is_bincode) = self.is_bincode else { return };
         let holds_bincode = |entry: &&Committed| match &entry.payload {
             EntryPayload::Command(bytes) if stamped::is_stamped(bytes) => {
                 stamped::command(bytes).is_some_and(is_bincode)
@@ -35,7 +37,7 @@ impl Conversion {
 
     pub(crate) fn has_bincode_data(&self, state: &State) -> bool {
         let is_clean = self.clean_at.is_some_and(|write| state.outbox.is_persisted(write));
-        state.attachment.is_bincode.is_some() && !is_clean
+        self.is_bincode.is_some() && !is_clean
     }
 
     pub(crate) fn advance(&mut self, state: &mut State, applying: &Applying, compaction: &mut Compaction) {

@@ -7,10 +7,10 @@ use std::hash::{Hash, Hasher};
 use quorate_core::{Fingerprint, NodeId, StoreId, Time};
 
 use crate::engine::admission::rolled_back;
-use crate::engine::election::VoteRequest;
+use crate::engine::consensus::State;
+use crate::engine::consensus::bootstrap::append_first_configuration;
+use crate::engine::consensus::election::VoteRequest;
 use crate::engine::handshake;
-use crate::engine::membership::bootstrap::append_first_configuration;
-use crate::engine::state::State;
 use crate::storage::Standing;
 use crate::types::entry::{EntryId, EntryPayload};
 use crate::types::envelope::Header;
@@ -43,21 +43,22 @@ pub(crate) fn screen(state: &mut State, from: NodeId, payload: &Payload) -> bool
     }
 }
 
-/// Moves a format 1 cluster to format 2 once every member has said that it is ready.
-pub(crate) fn upgrade_if_ready(state: &mut State) {
-    let (Some(leadership), current) = (state.leadership(), state.configuration()) else { return };
+/// Moves a format 1 cluster to format 2 once every member has said that it is ready. Returns whether it has.
+pub(crate) fn upgrade_if_ready(state: &mut State) -> bool {
+    let Some(leadership) = state.leadership() else { return false };
+    let current = state.configuration();
     let peers = leadership.peers().iter();
     let ready = |node: &NodeId| state.recent_hello(*node).is_some_and(|hello| hello.format >= 2);
     let all_ready = peers.clone().all(|(node, peer)| ready(node) && peer.is_reachable(state));
     let fits = current.stored_bytes_max() <= state.config.configuration_bytes_max;
     if !handshake::is_enabled(state) || !all_ready || !fits {
-        return;
+        return false;
     }
     let counted = peers.clone().filter(|(_, peer)| peer.counts);
     let mut stores: BTreeMap<_, _> = counted.filter_map(|(node, peer)| Some((*node, peer.store?))).collect();
     stores.insert(state.node(), state.store());
     if !current.has_quorum(|node| stores.get(&node).copied()) {
-        return;
+        return false;
     }
     // Leaders that each attempt the upgrade should arrive at the same instance.
     let mut hash = Fingerprint::default();
@@ -67,6 +68,7 @@ pub(crate) fn upgrade_if_ready(state: &mut State) {
     let format_1_stores = peers.map(|(node, peer)| (*node, peer.store)).chain([own]).collect();
     let first = Configuration { format_1_stores, ..current.clone() };
     append_first_configuration(state, first, instance, &stores);
+    true
 }
 
 /// Whether a peer's answers may count. Format 1 records no stores in the log, so there the first store

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use quorate_core::{NodeId, Time};
 
-use crate::engine::state::State;
+use crate::engine::consensus::State;
 use crate::types::entry::Term;
 use crate::types::envelope::Hello;
 use crate::types::error::Misconfiguration;

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use quorate_core::{BootId, NodeId, Time};
 
 use super::quarantine::{Quarantine, memory};
+use crate::engine::consensus::State;
 use crate::engine::handshake::Sender;
-use crate::engine::state::State;
 use crate::types::entry::{Index, Term};
 
 #[derive(Clone, Debug, Default)]
@@ -55,7 +55,7 @@ impl Confirmations {
             }
         };
         let is_confirmed = has_turn
-            && !state.is_quarantined()
+            && !quarantine.is_active()
             && leadership.has_committed_in_term(state)
             && state.configuration().version <= commit
             && previous

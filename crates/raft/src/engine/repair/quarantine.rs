@@ -8,14 +8,19 @@ use std::time::Duration;
 use quorate_core::{NodeId, Time};
 
 use crate::engine::Event;
-use crate::engine::applying::Applying;
-use crate::engine::state::State;
+use crate::engine::consensus::State;
+use crate::engine::consensus::applying::Applying;
 use crate::types::entry::Index;
 use crate::types::envelope::{Control, Repair};
 use crate::types::error::Misconfiguration;
+use crate::types::identity::Identity;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Quarantine {
+    /// Corruption is found again after a restart, so only other causes are also [recorded](record_quarantine).
+    is_active: bool,
+    /// While the node waits for a snapshot: the lowest index of one that it takes although its log has the entries.
+    pub(super) rebuild_from: Option<Index>,
     /// The node serves again once it has applied this index. It is above all that it applied before, so no reader sees time
     /// go back, and no late result of the old state is taken for one of the new.
     floor: Index,
@@ -33,12 +38,16 @@ pub(super) struct Quarantine {
 }
 
 impl Quarantine {
+    pub(super) fn is_active(&self) -> bool {
+        self.is_active
+    }
+
     pub(super) fn floor(&self) -> Index {
         self.floor
     }
 
     pub(super) fn begin(&mut self, state: &mut State, applying: &mut Applying, cause: String) {
-        if !state.is_quarantined() && state.now.since(self.rebuilt) > PAUSE_MAX {
+        if !self.is_active && state.now.since(self.rebuilt) > PAUSE_MAX {
             self.rebuilds = 0;
         }
         // A nondeterministic state machine diverges again and again.
@@ -53,10 +62,9 @@ impl Quarantine {
 
     pub(super) fn enforce(&mut self, state: &mut State, applying: &mut Applying) {
         self.floor = self.floor.max(applying.dispatched() + 1);
-        state.rebuild_from = Some(self.floor);
-        state.in_quarantine = true;
-        state.is_rewriting_snapshot = false;
-        state.dissent.clear();
+        self.rebuild_from = Some(self.floor);
+        self.is_active = true;
+
         state.outbox.cancel_restore();
         applying.suspend();
     }
@@ -64,8 +72,8 @@ impl Quarantine {
     pub(super) fn end_if_rebuilt(&mut self, state: &mut State, applying: &Applying) {
         if applying.is_restored() && applying.applied() >= self.floor {
             self.rebuilt = state.now;
-            state.in_quarantine = false;
-            state.record_quarantine(false);
+            self.is_active = false;
+            record_quarantine(state, false);
             state.event(Event::Rebuilt);
         }
     }
@@ -79,7 +87,7 @@ impl Quarantine {
 
     /// Tells all peers, and thereby asks the leader for a snapshot. Stops the node if no voter can give one.
     pub(super) fn announce(&mut self, state: &mut State) {
-        let from = state
+        let from = self
             .rebuild_from
             .map_or(RESTORING, |from| if state.now < self.next_rebuild { NOT_YET } else { from });
         let peers = BTreeSet::from_iter(state.peers().into_iter().chain(state.leader()));
@@ -103,7 +111,7 @@ impl Quarantine {
         self.no_source_since = has_none.then(|| self.no_source_since.unwrap_or(state.now));
         if self.no_source_since.is_some_and(|since| state.now.since(since) > memory(state).saturating_mul(2))
         {
-            let hint = match (state.attachment.is_on_disk, state.log.snapshot().index) {
+            let hint = match (state.driver.is_on_disk, state.log.snapshot().index) {
                 (true, 0) => "; this log is complete, so first try moving only the database away",
                 (true, _) => {
                     "; first try moving only the database away, because this log's snapshot may hold the data"
@@ -125,6 +133,11 @@ impl Quarantine {
     pub(super) fn holds(&self, state: &State, node: NodeId) -> bool {
         self.peers.get(&node).is_some_and(|at| state.now.since(*at) <= memory(state))
     }
+}
+
+/// Records in the identity whether a restart must continue the quarantine.
+pub(crate) fn record_quarantine(state: &mut State, quarantined: bool) {
+    state.set_identity(Identity { quarantined, ..state.identity() });
 }
 
 /// How long a peer's repeated message counts.

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use quorate_core::{NodeId, Time};
 
 use super::quarantine::memory;
-use crate::engine::admission;
-use crate::engine::state::State;
+
+use crate::engine::consensus::{State, is_from_leader};
 use crate::types::envelope::{Contents, Control, Envelope, LogState, Repair};
 
 #[derive(Clone, Debug)]
@@ -48,8 +48,7 @@ impl Suspension {
             && self.peers.len() < PEERS_MAX
         {
             self.peers.insert(from, header.log == LogState::Empty);
-            let has_leader =
-                envelope.message().is_some_and(|message| admission::is_from_leader(&message.payload));
+            let has_leader = envelope.message().is_some_and(|message| is_from_leader(&message.payload));
             self.until.take_if(|_| has_leader && self.evidence_until <= state.now);
         }
         is_handled

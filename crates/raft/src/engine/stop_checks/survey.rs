@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_core::{NodeId, StoreId};
 
 use super::other_voters;
-use crate::engine::state::State;
+use crate::engine::consensus::State;
 use crate::types::entry::{Index, Term};
 use crate::types::envelope::Obstacle;
 

@@ -2,17 +2,17 @@
 
 use quorate_core::NodeId;
 
+use super::Verification;
 use super::round::{Verdict, is_unexplained};
 use super::startup::Startup;
-use super::{Verification, is_enforced};
 use crate::engine::ReadLevel;
-use crate::engine::state::State;
+use crate::engine::consensus::State;
 use crate::types::entry::Index;
 use crate::types::envelope::{Comparison, Control};
 
 impl Verification {
     pub(crate) fn start(&mut self, state: &State) {
-        if state.config.quarantine && state.attachment.has_digest && state.log.last() > 0 {
+        if state.config.quarantine && self.has_digest && state.log.last() > 0 {
             self.startup = Startup::Leaderless(state.now);
             self.is_unconfirmed = true;
         }
@@ -34,14 +34,16 @@ impl Verification {
 
     #[cold]
     pub(crate) fn continue_start(&mut self, state: &mut State, applied: Option<Index>) {
+        let is_enforced = self.is_enforced(state);
         if let (Startup::Computing(index, agreed), Some((_, Some(own)))) = (self.startup, self.requested) {
             // Another application version may explain a difference, but only a rebuild is sure to be right.
-            let is_contradicted = own.is_some_and(|own| is_unexplained(state, own, agreed));
+            let is_contradicted = own.is_some_and(|own| is_unexplained(self.has_type_layout, own, agreed));
             self.answered = own.map(|_| (index, is_contradicted));
             self.is_unconfirmed = own.is_none();
-            state.is_unmatched = false;
+            self.has_no_match = false;
             self.startup = if own.is_some() { Startup::Done } else { Startup::CatchingUp };
-        } else if let (true, Some(leader)) = (self.startup.poll(state, applied), state.leader()) {
+        } else if let (true, Some(leader)) = (self.startup.poll(state, is_enforced, applied), state.leader())
+        {
             self.send(state, leader, Comparison::Request(self.answered.map_or(0, |(index, _)| index)));
             if !state.is_leader() {
                 state.send_control(leader, Control::Query { boot: state.boot, sequence: 0 });
@@ -56,8 +58,8 @@ impl Verification {
             Comparison::Passed(index) | Comparison::Unmatched(index)
                 if index == 0 || self.gave_digest_at(index) =>
             {
-                state.is_unmatched &= from == state.node();
-                state.is_unmatched |= self.is_unconfirmed && message == Comparison::Unmatched(index);
+                self.has_no_match &= from == state.node();
+                self.has_no_match |= self.is_unconfirmed && message == Comparison::Unmatched(index);
                 self.startup = Startup::Done;
                 state.dirty = true;
             }
@@ -85,7 +87,7 @@ impl Verification {
     /// On a leader: answers a node whose process gave its last digest at `index`. Digests can be slow, so it joins a round
     /// that is running, and one that has ended answers a repeated request.
     fn verdict_requested(&mut self, state: &mut State, node: NodeId, index: Index) {
-        if !is_enforced(state) || !state.is_member(node) {
+        if !self.is_enforced(state) || !state.is_member(node) {
             return self.send(state, node, Comparison::Passed(0));
         }
         let running =

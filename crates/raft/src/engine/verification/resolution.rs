@@ -15,8 +15,10 @@ use std::time::Duration;
 use quorate_core::{NodeId, Time};
 
 use super::round::{Digest, Round};
-use crate::engine::admin::{CALLS_MAX, answer, answer_query};
-use crate::engine::state::State;
+use crate::engine::admin::{answer, can_report};
+use crate::engine::consensus::State;
+use crate::engine::interface::CALLS_MAX;
+use crate::engine::repair::{Repairs, record_quarantine};
 use crate::engine::tasks::Task;
 use crate::engine::{Engine, Event};
 use crate::types::entry::Term;
@@ -72,13 +74,14 @@ impl Resolution {
         self.result.is_some()
     }
 
-    pub(super) fn round_ended(&mut self, state: &mut State, round: &Round) {
+    /// Takes the step that a round calls for. Returns whether the leader's state may now replace the others.
+    pub(super) fn round_ended(&mut self, state: &mut State, round: &Round) -> bool {
         let took = round.took.unwrap_or_default();
         self.next_round = state.now + took.saturating_mul(PAUSE_FACTOR).max(state.config.heartbeat_interval);
         if round.began < self.began || self.is_finished() || !knows_peers(state) {
-            return;
+            return false;
         }
-        let Some(own) = round.digest_of(state.node()) else { return };
+        let Some(own) = round.digest_of(state.node()) else { return false };
         let mut differing = Vec::new();
         let mut unknown = Vec::new();
         let mut result = Ok(());
@@ -91,11 +94,8 @@ impl Resolution {
             }
         }
         if !self.secure_states(state, &differing, &unknown) {
-            return;
+            return false;
         }
-        // The operator's choice stands in for a majority, so the leader may send its snapshot.
-        state.dissent.clear();
-        state.is_unmatched = false;
         for &node in &differing {
             self.has_ordered_rebuild = true;
             state.send_control(node, Control::Dispute(Dispute::Rebuild(round.index)));
@@ -104,6 +104,7 @@ impl Resolution {
         if differing.is_empty() && unknown.is_empty() {
             self.result = Some(result);
         }
+        true
     }
 
     /// Asks for the missing backups. Returns whether each state that could be replaced has one.
@@ -153,8 +154,8 @@ impl Resolution {
     }
 
     /// The answer to the calls, once there is one.
-    fn outcome(&self, state: &State) -> Option<Result<(), AdminError>> {
-        let is_leading = state.is_leader() && state.term() == self.term && !state.is_quarantined();
+    fn outcome(&self, state: &State, repairs: &Repairs) -> Option<Result<(), AdminError>> {
+        let is_leading = state.is_leader() && state.term() == self.term && !repairs.is_quarantined();
         if self.is_finished() {
             self.result.clone()
         } else if !is_leading || self.deadline <= state.now {
@@ -182,12 +183,13 @@ impl Engine {
     pub(in crate::engine) fn keep_replica(&mut self, id: u64) {
         self.finish_resolution();
         let state = &mut self.state;
-        let calls = self.verification.resolution.as_ref().map_or(0, |resolution| resolution.calls.len());
-        let refusal = if !super::compares_replicas(state) {
+        let calls =
+            self.parts.verification.resolution.as_ref().map_or(0, |resolution| resolution.calls.len());
+        let refusal = if !self.parts.verification.compares_replicas(state) {
             Some(AdminError::NotCompared)
-        } else if state.is_quarantined() {
+        } else if self.parts.repairs.is_quarantined() {
             Some(AdminError::Quarantined)
-        } else if !state.is_leader() || self.membership.transfer.is_active() {
+        } else if !state.is_leader() || self.consensus.transfer.is_active() {
             Some(AdminError::CannotLead(state.node()))
         } else if calls >= CALLS_MAX {
             Some(AdminError::Overloaded)
@@ -197,45 +199,46 @@ impl Engine {
         if let Some(error) = refusal {
             return answer(state, id, Err(error));
         }
-        let resolution = self.verification.resolution.get_or_insert_with(|| Box::new(Resolution::new(state)));
+        let resolution =
+            self.parts.verification.resolution.get_or_insert_with(|| Box::new(Resolution::new(state)));
         resolution.calls.push(id);
         resolution.deadline = state.now + state.config.change_timeout.max(TIMEOUT_MIN);
-        self.membership.transfer.is_held = true;
+        self.consensus.transfer.is_held = true;
     }
 
     /// Answers the calls if the resolution has ended. A leader's heartbeats drive it, so it needs no timer.
     #[inline]
     pub(in crate::engine) fn finish_resolution(&mut self) {
-        let Some(resolution) = &self.verification.resolution else { return };
-        if let Some(result) = resolution.outcome(&self.state) {
+        let Some(resolution) = &self.parts.verification.resolution else { return };
+        if let Some(result) = resolution.outcome(&self.state, &self.parts.repairs) {
             self.answer_resolution(&result);
         }
     }
 
     #[cold]
     fn answer_resolution(&mut self, result: &Result<(), AdminError>) {
-        let Some(resolution) = self.verification.resolution.take() else { return };
-        self.membership.transfer.is_held = false;
+        let Some(resolution) = self.parts.verification.resolution.take() else { return };
+        self.consensus.transfer.is_held = false;
         if result.is_ok() {
-            self.state.dissent.clear();
-            self.verification.lacks_majority = false;
+            self.parts.verification.dissent.clear();
+            self.parts.verification.lacks_majority = false;
             super::broadcast(&mut self.state, &Control::Dispute(Dispute::Resolved));
             self.dispute_resolved(self.state.node());
         }
         for id in resolution.calls {
-            let members = self.membership.members(&self.state);
+            let members = self.members();
             answer(&mut self.state, id, result.clone().map(|()| members));
         }
     }
 
     fn dispute_resolved(&mut self, kept: NodeId) {
-        self.forget_dispute();
+        self.parts.repairs.forget_dispute();
         self.state.event(Event::ReplicaKept { node: kept });
     }
 
     /// On a leader: a quarantined peer waits for a snapshot.
     pub(in crate::engine) fn peer_awaits_rebuild(&mut self, node: NodeId) {
-        if let Some(resolution) = &mut self.verification.resolution {
+        if let Some(resolution) = &mut self.parts.verification.resolution {
             resolution.quarantined.entry(node).or_insert(self.state.now);
         }
     }
@@ -256,35 +259,35 @@ impl Engine {
                 }
             }
             _ if !from_leader => {}
-            Dispute::Open => self.dispute_reported(),
+            Dispute::Open => self.parts.repairs.dispute_reported(&self.state),
             Dispute::Resolved => self.dispute_resolved(from),
             Dispute::BackUp(number) => self.backup_requested(number),
             // A rebuild forgets the digest, so a late copy of this message has no effect.
-            Dispute::Rebuild(index) if self.verification.gave_digest_at(index) => {
+            Dispute::Rebuild(index) if self.parts.verification.gave_digest_at(index) => {
                 self.quarantine(format!("an operator has kept the state of node {from}"));
-                self.state.record_quarantine(true);
+                record_quarantine(&mut self.state, true);
             }
             Dispute::Rebuild(_) => {}
         }
     }
 
     fn resolution_numbered(&mut self, number: u64) -> Option<&mut Resolution> {
-        self.verification.resolution.as_deref_mut().filter(|resolution| resolution.number == number)
+        self.parts.verification.resolution.as_deref_mut().filter(|resolution| resolution.number == number)
     }
 
     fn backup_requested(&mut self, number: u64) {
-        match self.verification.backup {
-            _ if self.state.is_quarantined() => {}
+        match self.parts.verification.backup {
+            _ if self.parts.repairs.is_quarantined() => {}
             // One backup is written at a time.
             Some(RequestedBackup { has_succeeded: None, .. }) => {}
             Some(backup) if backup.number == number => self.report_backup(),
             // A node that has applied no entry has no state to lose.
-            _ if self.applying.dispatched() == 0 => {
-                self.verification.backup = Some(RequestedBackup { number, has_succeeded: Some(true) });
+            _ if self.consensus.applying.dispatched() == 0 => {
+                self.parts.verification.backup = Some(RequestedBackup { number, has_succeeded: Some(true) });
                 self.report_backup();
             }
             _ => {
-                self.verification.backup = Some(RequestedBackup { number, has_succeeded: None });
+                self.parts.verification.backup = Some(RequestedBackup { number, has_succeeded: None });
                 self.state.outbox.push(Task::BackUpState);
             }
         }
@@ -292,14 +295,14 @@ impl Engine {
 
     /// The driver has carried out [`Task::BackUpState`].
     pub(in crate::engine) fn backup_ended(&mut self, has_succeeded: bool) {
-        if let Some(backup) = &mut self.verification.backup {
+        if let Some(backup) = &mut self.parts.verification.backup {
             backup.has_succeeded = Some(has_succeeded);
         }
         self.report_backup();
     }
 
     fn report_backup(&mut self) {
-        let Some(backup) = self.verification.backup else { return };
+        let Some(backup) = self.parts.verification.backup else { return };
         let Some(leader) = self.state.leader().filter(|_| !self.state.is_leader()) else { return };
         let message = match backup.has_succeeded {
             Some(true) => Dispute::BackedUp(backup.number),
@@ -312,8 +315,7 @@ impl Engine {
 
 /// Whether this node leads a quorum, and has had time to hear from each running peer.
 fn knows_peers(state: &State) -> bool {
-    state.leadership().is_some_and(|leadership| leadership.reaches_quorum(state))
-        && answer_query(state).is_some()
+    state.leadership().is_some_and(|leadership| leadership.reaches_quorum(state)) && can_report(state)
 }
 
 fn reachable_peers(state: &State) -> Vec<NodeId> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_core::{NodeId, Time};
 
 use super::startup::patience;
-use crate::engine::state::State;
+use crate::engine::consensus::State;
 use crate::types::entry::{Index, Term};
 use crate::types::envelope::Comparison;
 
@@ -19,8 +19,8 @@ pub(crate) fn digest_tag(version: u32, type_layout: Option<u64>) -> u32 {
 }
 
 /// Whether two digests differ although the states have the same types, as far as that is known.
-pub(super) fn is_unexplained(state: &State, one: Digest, other: Digest) -> bool {
-    one.1 != other.1 && (!state.attachment.has_type_layout || one.0 >> 8 == other.0 >> 8)
+pub(super) fn is_unexplained(has_type_layout: bool, one: Digest, other: Digest) -> bool {
+    one.1 != other.1 && (!has_type_layout || one.0 >> 8 == other.0 >> 8)
 }
 
 #[derive(Clone, Debug)]
@@ -31,6 +31,8 @@ pub(super) struct Round {
     /// How long the leader's own digest took.
     pub(super) took: Option<Duration>,
     pub(super) digests: BTreeMap<NodeId, Option<Digest>>,
+    /// Whether the tags of the digests tell the state's types apart.
+    pub(super) has_type_layout: bool,
 }
 
 /// What a round means for a node that holds its calls.
@@ -79,9 +81,9 @@ impl Round {
     pub(super) fn is_unmatched(&self, state: &State, node: NodeId) -> bool {
         let Some(Some(own)) = self.digests.get(&node) else { return false };
         self.digests().count() > 1
-            && self
-                .digests()
-                .all(|(from, other)| from == node || (other.0 != own.0 && is_unexplained(state, other, *own)))
+            && self.digests().all(|(from, other)| {
+                from == node || (other.0 != own.0 && is_unexplained(self.has_type_layout, other, *own))
+            })
             && self.agreed(state).is_none()
     }
 

@@ -7,10 +7,9 @@ use std::time::Duration;
 
 use quorate_core::Time;
 
-use super::is_enforced;
 use super::round::Digest;
 use crate::engine::ReadLevel;
-use crate::engine::state::State;
+use crate::engine::consensus::State;
 use crate::types::entry::Index;
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -40,7 +39,7 @@ pub(super) struct Requests {
 
 impl Startup {
     /// Returns whether to ask the leader now. `applied` is `None` while the log catches up.
-    pub(super) fn poll(&mut self, state: &State, applied: Option<Index>) -> bool {
+    pub(super) fn poll(&mut self, state: &State, is_enforced: bool, applied: Option<Index>) -> bool {
         let now = state.now;
         let current = state.configuration();
         *self = match (*self, state.leader(), applied) {
@@ -58,7 +57,7 @@ impl Startup {
             _ => return false,
         };
         let other = |node| current.voters.get(node).copied().flatten().filter(|_| node != state.node());
-        let can_be_outvoted = is_enforced(state) && (current.is_joint() || current.has_quorum(other));
+        let can_be_outvoted = is_enforced && (current.is_joint() || current.has_quorum(other));
         let is_ignored = now.since(requests.heard) >= patience(state) && requests.reports >= REPORTS_MIN;
         let asks = can_be_outvoted && !is_ignored && requests.rounds <= ROUNDS_MAX;
         let next = now + state.config.heartbeat_interval;

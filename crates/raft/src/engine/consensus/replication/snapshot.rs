@@ -4,11 +4,10 @@ use bytes::Bytes;
 use quorate_core::NodeId;
 
 use super::peer;
-
 use super::transfer::Transfer;
-use crate::engine::state::State;
+use crate::engine::consensus::{Hooks, State};
 use crate::engine::tasks::Task;
-use crate::engine::{Event, Output, verification};
+use crate::engine::{Event, Output};
 use crate::storage::SnapshotMeta;
 use crate::types::entry::{EntryId, Index};
 use crate::types::membership::Configuration;
@@ -27,7 +26,7 @@ fn transfer(state: &mut State, to: NodeId) -> Option<&mut Transfer> {
 }
 
 /// Starts to send a snapshot from index `floor` on to a quarantined peer, once there is one. A repeated request checks for loss.
-pub(crate) fn rebuild_requested(state: &mut State, to: NodeId, floor: Index) {
+pub(crate) fn rebuild_requested(state: &mut State, hooks: &impl Hooks, to: NodeId, floor: Index) {
     let now = state.now;
     let timeout = state.config.election_timeout_min;
     let is_ready = state.log.snapshot().index >= floor;
@@ -35,7 +34,7 @@ pub(crate) fn rebuild_requested(state: &mut State, to: NodeId, floor: Index) {
     let (transfer, is_checking) =
         &mut **peer.rebuild.get_or_insert_with(|| Box::new((Transfer::new(now), false)));
     match transfer.meta.clone() {
-        None if transfer.since <= now => load_chunk(state, to),
+        None if transfer.since <= now => load_chunk(state, hooks, to),
         Some(meta) if now.since(transfer.since) >= timeout + transfer.round_trip => {
             *is_checking = true;
             let check = Payload::Snapshot {
@@ -50,16 +49,28 @@ pub(crate) fn rebuild_requested(state: &mut State, to: NodeId, floor: Index) {
     }
 }
 
-/// Asks the storage for the chunk that a peer needs next.
-pub(super) fn load_chunk(state: &mut State, to: NodeId) {
-    if !verification::dispute::may_send_snapshot(state) {
-        return;
+/// Asks the storage for the chunk that a peer needs next, unless snapshots are held back.
+pub(super) fn load_chunk(state: &mut State, hooks: &impl Hooks, to: NodeId) {
+    if hooks.may_send_snapshot(state) {
+        request_chunk(state, to);
     }
+}
+
+/// Continues the transfers that were held back. Call it only if [`Hooks::may_send_snapshot`] holds.
+pub(crate) fn resume_snapshots(state: &mut State) {
+    for to in state.peers() {
+        if has_room(state, to) {
+            request_chunk(state, to);
+        }
+    }
+}
+
+fn request_chunk(state: &mut State, to: NodeId) {
     let Some(transfer) = transfer(state, to) else { return };
     transfer.is_loading = true;
     let offset = transfer.next;
     let max_bytes = state.config.snapshot_chunk_bytes;
-    if state.attachment.runs_snapshot_tasks() {
+    if state.driver.runs_snapshot_tasks {
         state.outbox.push(Task::Load { to, meta: state.snapshot_meta(), offset, max_bytes });
     } else {
         state.outbox.push(Output::LoadSnapshot { to, offset, max_bytes });
@@ -67,12 +78,16 @@ pub(super) fn load_chunk(state: &mut State, to: NodeId) {
 }
 
 /// Chunks are read one after another, because one ends early at the end of a part.
-pub(crate) fn fill_window(state: &mut State, to: NodeId) {
+fn fill_window(state: &mut State, hooks: &impl Hooks, to: NodeId) {
+    if has_room(state, to) {
+        load_chunk(state, hooks, to);
+    }
+}
+
+fn has_room(state: &mut State, to: NodeId) -> bool {
     let messages_max = state.config.inflight_messages_max;
     let bytes_max = state.config.inflight_bytes_max;
-    if transfer(state, to).is_some_and(|transfer| transfer.has_room(messages_max, bytes_max)) {
-        load_chunk(state, to);
-    }
+    transfer(state, to).is_some_and(|transfer| transfer.has_room(messages_max, bytes_max))
 }
 
 /// Release 0.1.1 drops the chunks that arrive while it stores a part, so a follower must ask for more than one.
@@ -82,7 +97,12 @@ pub(crate) fn snapshot_window_received(state: &mut State, from: NodeId, bytes: u
     }
 }
 
-pub(crate) fn chunk_loaded(state: &mut State, to: NodeId, Chunk { meta, total, offset, data }: Chunk) {
+pub(crate) fn chunk_loaded(
+    state: &mut State,
+    hooks: &impl Hooks,
+    to: NodeId,
+    Chunk { meta, total, offset, data }: Chunk,
+) {
     let now = state.now;
     let managed = state.managed;
     let Some(transfer) = transfer(state, to) else { return };
@@ -90,7 +110,7 @@ pub(crate) fn chunk_loaded(state: &mut State, to: NodeId, Chunk { meta, total, o
     // A newer snapshot may be shorter than the requested offset, so this comes before the offset is compared.
     if transfer.meta.as_ref().is_some_and(|sent| sent.last != meta.last) && transfer.next > 0 {
         *transfer = Transfer::new(now);
-        return load_chunk(state, to);
+        return load_chunk(state, hooks, to);
     }
     if transfer.next != offset {
         return;
@@ -103,11 +123,17 @@ pub(crate) fn chunk_loaded(state: &mut State, to: NodeId, Chunk { meta, total, o
     transfer.meta = Some(meta.clone());
     transfer.sent(data.len() as u64, now);
     state.send(to, Payload::Snapshot { meta, total, offset, data });
-    fill_window(state, to);
+    fill_window(state, hooks, to);
 }
 
 /// Returns whether the peer has installed the snapshot.
-pub(super) fn answered(state: &mut State, from: NodeId, last: EntryId, progress: SnapshotProgress) -> bool {
+pub(super) fn answered(
+    state: &mut State,
+    hooks: &impl Hooks,
+    from: NodeId,
+    last: EntryId,
+    progress: SnapshotProgress,
+) -> bool {
     let now = state.now;
     let timeout = state.config.election_timeout_max;
     let log_last = state.log.last();
@@ -140,7 +166,7 @@ pub(super) fn answered(state: &mut State, from: NodeId, last: EntryId, progress:
                 return false;
             }
             peer.transfer_answered();
-            fill_window(state, from);
+            fill_window(state, hooks, from);
         }
         SnapshotProgress::Refused => {
             // An immediate retry would not help: the peer's limit must be raised first.

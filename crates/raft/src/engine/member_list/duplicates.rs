@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use quorate_core::{NodeId, Time};
 
-use crate::engine::state::State;
+use crate::engine::consensus::State;
 use crate::types::envelope::Control;
 use crate::types::error::Misconfiguration;
 use crate::types::membership::Members;
@@ -38,7 +38,7 @@ impl Duplicates {
     }
 
     /// Whether a voter's new store may be a second process, beside one that still runs on the old store.
-    pub(super) fn suspects(&self, state: &State, node: NodeId) -> bool {
+    pub(crate) fn suspects(&self, state: &State, node: NodeId) -> bool {
         let appeared = state.leadership().and_then(|leadership| leadership.peer(node)?.first_heard);
         let is_new = appeared.is_some_and(|at| is_recent(state, at));
         self.contains(state, node) || (is_new && state.bound_store(node).is_some())

@@ -2,7 +2,7 @@
 
 mod append;
 mod backlog;
-pub(super) mod follower;
+pub(crate) mod follower;
 mod leadership;
 mod progress;
 mod snapshot;
@@ -12,23 +12,24 @@ use std::hash::{Hash, Hasher};
 
 use quorate_core::{NodeId, StoreId, Time};
 
-pub(super) use self::append::{entries_loaded, flush_appends};
+pub(crate) use self::append::{entries_loaded, flush_appends};
 use self::backlog::Backlog;
-pub(super) use self::leadership::Leadership;
+pub(crate) use self::leadership::Leadership;
 use self::progress::Mode;
-pub(super) use self::progress::Progress;
-pub(super) use self::snapshot::{
-    Chunk, chunk_loaded, fill_window, rebuild_requested, snapshot_window_received,
+pub(crate) use self::progress::Progress;
+pub(crate) use self::snapshot::{
+    Chunk, chunk_loaded, rebuild_requested, resume_snapshots, snapshot_window_received,
 };
 use super::state::{Flags, State};
-use super::{Event, lease};
+use super::{Hooks, lease};
+use crate::engine::Event;
 use crate::types::entry::{EntryId, Index};
 use crate::types::envelope::Pulse;
 use crate::types::message::{Payload, SnapshotProgress};
 
 /// The leader's replication state for one term. This module also maintains the [`Leadership`] in the shared state.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Replication {
+pub(crate) struct Replication {
     heartbeat_deadline: Time,
     /// The number in the latest heartbeats. Replies return it, which confirms reads and dates lease grants.
     round: u64,
@@ -40,12 +41,12 @@ impl Replication {
         self.heartbeat_deadline = state.now + state.config.heartbeat_interval;
     }
 
-    pub(super) fn deadline(&self, state: &State) -> Option<Time> {
+    pub(crate) fn deadline(&self, state: &State) -> Option<Time> {
         state.is_leader().then_some(self.heartbeat_deadline)
     }
 
     /// Sends the heartbeats of the timer.
-    pub(super) fn heartbeat_due(&mut self, state: &mut State, pulse: Pulse) {
+    pub(crate) fn heartbeat_due(&mut self, state: &mut State, pulse: Pulse) {
         self.heartbeat_deadline = state.now + state.config.heartbeat_interval;
         self.broadcast_heartbeat(state, pulse);
     }
@@ -77,7 +78,7 @@ impl Replication {
     }
 
     /// Resumes after a sleep that began at `since`, as if the peers that are up had been heard from meanwhile.
-    pub(super) fn wake(&mut self, state: &mut State, since: Time, is_up: impl Fn(NodeId) -> bool) {
+    pub(crate) fn wake(&mut self, state: &mut State, since: Time, is_up: impl Fn(NodeId) -> bool) {
         let now = state.now;
         self.heartbeat_deadline = now;
         let Some(leadership) = state.leadership_mut() else { return };
@@ -87,7 +88,7 @@ impl Replication {
     }
 
     /// Counts entries up to `last` against `uncommitted_bytes_max`. Returns false if they do not fit.
-    pub(super) fn reserve(&mut self, state: &State, last: Index, bytes: usize) -> bool {
+    pub(crate) fn reserve(&mut self, state: &State, last: Index, bytes: usize) -> bool {
         self.backlog.reserve(last, bytes, state.config.uncommitted_bytes_max)
     }
 
@@ -134,6 +135,7 @@ impl Replication {
     pub(super) fn heartbeat_answered(
         &self,
         state: &mut State,
+        hooks: &impl Hooks,
         from: NodeId,
         round: u64,
         last: Index,
@@ -147,7 +149,7 @@ impl Replication {
             return false;
         }
         peer.round = peer.round.max(round);
-        append::check_for_loss(state, from, last);
+        append::check_for_loss(state, hooks, from, last);
         true
     }
 
@@ -155,18 +157,19 @@ impl Replication {
     pub(super) fn snapshot_answered(
         &mut self,
         state: &mut State,
+        hooks: &impl Hooks,
         from: NodeId,
         last: EntryId,
         progress: SnapshotProgress,
     ) -> bool {
-        let is_installed = snapshot::answered(state, from, last, progress);
+        let is_installed = snapshot::answered(state, hooks, from, last, progress);
         if is_installed {
             self.advance_commit(state);
         }
         is_installed
     }
 
-    pub(super) fn hash(&self, state: &State, hasher: &mut impl Hasher) {
+    pub(crate) fn hash(&self, state: &State, hasher: &mut impl Hasher) {
         let Some(leadership) = state.leadership() else { return };
         for (node, peer) in leadership.peers.iter() {
             (node, peer.matched, peer.next, peer.round, peer.counts).hash(hasher);
@@ -216,7 +219,7 @@ pub(super) fn append_rejected(state: &mut State, from: NodeId, previous: Index, 
 }
 
 /// Notes that a peer has forwarded a call, so that its commit notices are not delayed for a while.
-pub(super) fn call_forwarded(state: &mut State, from: NodeId) {
+pub(crate) fn call_forwarded(state: &mut State, from: NodeId) {
     let until = state.now + state.config.election_timeout_max;
     if let Some(peer) = peer(state, from) {
         peer.callers_until = until;
@@ -224,14 +227,14 @@ pub(super) fn call_forwarded(state: &mut State, from: NodeId) {
 }
 
 /// The mark outlasts the time for which a stopped peer still counts as reachable.
-pub(super) fn peer_is_absent(state: &mut State, node: NodeId) {
+pub(crate) fn peer_is_absent(state: &mut State, node: NodeId) {
     let until = state.now + state.config.election_timeout_max.saturating_mul(2);
     if let Some(peer) = peer(state, node) {
         peer.absent_until = until;
     }
 }
 
-pub(super) fn peer_is_damaged(state: &mut State, node: NodeId, until: Time) {
+pub(crate) fn peer_is_damaged(state: &mut State, node: NodeId, until: Time) {
     if let Some(peer) = peer(state, node) {
         peer.damaged_until = until;
     }

@@ -11,8 +11,8 @@ use std::collections::BTreeSet;
 
 use quorate_core::{NodeId, Time};
 
-use crate::engine::replication::{Leadership, Progress};
-use crate::engine::state::State;
+use crate::engine::consensus::State;
+use crate::engine::consensus::replication::{Leadership, Progress};
 use crate::types::entry::{EntryPayload, Index};
 use crate::types::envelope::Control;
 

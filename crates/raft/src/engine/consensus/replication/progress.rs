@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_core::{StoreId, Time};
 
 use super::transfer::Transfer;
-use crate::engine::state::State;
+use crate::engine::consensus::State;
 use crate::types::entry::Index;
 
 /// A peer's progress, as its leader sees it.

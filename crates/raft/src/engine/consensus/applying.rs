@@ -3,12 +3,12 @@
 use std::collections::VecDeque;
 
 use super::state::State;
-use super::{Committed, LoadPurpose, LoadRequest, Output};
+use crate::engine::{Committed, LoadPurpose, LoadRequest, Output};
 use crate::types::entry::{Entry, Index};
 use crate::types::read_token::ReadToken;
 
 #[derive(Clone, Debug)]
-pub(super) struct Applying {
+pub(crate) struct Applying {
     /// The last index handed to the state machine.
     dispatched: Index,
     /// The last index that it has reported as applied.
@@ -26,20 +26,20 @@ impl Applying {
         Self { dispatched: snapshot, applied: 0, restoring, batches: VecDeque::new(), loading: false }
     }
 
-    pub(super) fn dispatched(&self) -> Index {
+    pub(crate) fn dispatched(&self) -> Index {
         self.dispatched
     }
 
-    pub(super) fn applied(&self) -> Index {
+    pub(crate) fn applied(&self) -> Index {
         self.applied
     }
 
     /// Whether the state machine holds what was handed to it, and not an older state that is being replaced.
-    pub(super) fn is_restored(&self) -> bool {
+    pub(crate) fn is_restored(&self) -> bool {
         self.restoring.is_none()
     }
 
-    pub(super) fn read_token(&self, state: &State) -> ReadToken {
+    pub(crate) fn read_token(&self, state: &State) -> ReadToken {
         let index = self.dispatched;
         if index == 0 {
             return ReadToken::default();
@@ -58,22 +58,22 @@ impl Applying {
     }
 
     /// Hands nothing over until the next restore.
-    pub(super) fn suspend(&mut self) {
+    pub(crate) fn suspend(&mut self) {
         self.restoring = Some(Index::MAX);
     }
 
     /// The state machine's database already holds the entries up to `index`.
-    pub(super) fn resume(&mut self, index: Index) {
+    pub(crate) fn resume(&mut self, index: Index) {
         self.dispatched = index;
         self.applied = index;
         self.restoring = None;
     }
 
     /// The next entries to apply, up to `limit`. Two batches may be in flight, so that the state machine never idles.
-    pub(super) fn next_batch(&mut self, state: &mut State, limit: Option<Index>) -> Option<Vec<Committed>> {
+    pub(crate) fn next_batch(&mut self, state: &mut State, limit: Option<Index>) -> Option<Vec<Committed>> {
         let log = &state.log;
         // A database must not get ahead of the log, so that one that is can be refused as foreign.
-        let end = if state.attachment.is_on_disk { log.commit().min(log.stable()) } else { log.commit() };
+        let end = if state.driver.is_on_disk { log.commit().min(log.stable()) } else { log.commit() };
         let end = limit.map_or(end, |limit| end.min(limit));
         if self.restoring.is_some() || self.loading || self.batches.len() >= 2 || self.dispatched >= end {
             return None;
@@ -92,7 +92,7 @@ impl Applying {
     }
 
     /// The batch of entries that were read from storage, unless they are stale.
-    pub(super) fn loaded(
+    pub(crate) fn loaded(
         &mut self,
         state: &State,
         request: LoadRequest,
@@ -116,7 +116,7 @@ impl Applying {
         Some(batch)
     }
 
-    pub(super) fn report(&mut self, applied: Index) {
+    pub(crate) fn report(&mut self, applied: Index) {
         self.applied = self.applied.max(applied).min(self.dispatched);
         while self.batches.front().is_some_and(|last| *last <= applied) {
             self.batches.pop_front();

@@ -6,9 +6,9 @@ use bytes::Bytes;
 use quorate_core::NodeId;
 
 use super::sweep_files;
-use crate::engine::applying::Applying;
-use crate::engine::replication::Progress;
-use crate::engine::state::State;
+use crate::engine::consensus::State;
+use crate::engine::consensus::applying::Applying;
+use crate::engine::consensus::replication::Progress;
 use crate::engine::{Committed, EngineOutput, Output};
 use crate::types::config::Config;
 use crate::types::entry::{EntryId, Index};
@@ -97,7 +97,7 @@ impl Compaction {
 
     /// Keeps the log about as small as a small database. A flush of that costs little.
     fn start_early_if_small(&mut self, state: &mut State, applying: &Applying) {
-        let Some(database_bytes) = state.attachment.database_bytes else { return };
+        let Some(database_bytes) = state.driver.database_bytes else { return };
         let (bytes_since, _) = self.since;
         let is_due = bytes_since >= database_bytes.max(EARLY_BYTES_MIN);
         let may_start = is_due
@@ -119,7 +119,7 @@ impl Compaction {
 
     /// Whether a sync of the state machine's database can serve as the snapshot.
     fn database_stands_in(&self, state: &State, applying: &Applying) -> bool {
-        state.attachment.is_on_disk
+        state.driver.is_on_disk
             && !self.wants_data
             && !state.log.configuration_at(applying.dispatched()).is_format_1()
     }
@@ -167,23 +167,31 @@ impl Compaction {
         self.wants_data = false;
     }
 
-    pub(super) fn finish(&mut self, state: &mut State, last: EntryId, data: Bytes, bytes: Option<u64>) {
+    /// Stores a finished snapshot, and discards the log behind it. Returns false if the snapshot is out of date.
+    pub(super) fn finish(
+        &mut self,
+        state: &mut State,
+        last: EntryId,
+        data: Bytes,
+        bytes: Option<u64>,
+    ) -> bool {
         let unrequested = last.index.saturating_sub(state.config.snapshot_keep_entries);
         let through = self.taking.take().unwrap_or(unrequested);
         let adds_data = self.wants_data && bytes.is_some();
         if last.index + u64::from(adds_data) <= state.log.snapshot().index || !state.log.contains(last) {
-            return;
+            return false;
         }
         let through = through.clamp(state.log.before().index, last.index);
         self.snapshot_bytes = bytes;
         self.wants_data &= !adds_data;
         state.store_snapshot(last, data, through);
-        if state.attachment.runs_snapshot_tasks() {
+        if state.driver.runs_snapshot_tasks {
             // Tasks that read the new snapshot must follow its write.
             state.seal_write();
             sweep_files(state);
         }
         state.compact(through);
+        true
     }
 
     /// Discards entries that the snapshot covers, unless a reachable peer is about to get them. Returns whether they are

@@ -18,15 +18,16 @@ use std::time::Duration;
 
 use quorate_core::{NodeId, StoreId, Time};
 
+use super::TERM_MAX;
+use super::bootstrap;
 use super::lease::Grant;
-use super::membership::bootstrap;
 use super::state::{Flags, Role, State};
-use super::{RoleKind, TERM_MAX};
+use crate::engine::RoleKind;
 use crate::types::entry::{EntryId, Index, Term};
 use crate::types::message::Payload;
 
 #[derive(Clone, Debug)]
-pub(super) struct Election {
+pub(crate) struct Election {
     /// The end of the election timeout.
     deadline: Time,
     /// The votes or pre-votes of the latest campaign, each with the store that gave it.
@@ -42,18 +43,29 @@ pub(super) struct Election {
     quorum_deadline: Time,
     /// On a leader: the last durable index at a quorum check, and when the disk was last seen to make progress.
     durable: (Index, Time),
+    /// Whether this process has voted in its cluster's first election, or has won it.
+    pub(super) has_formed_cluster: bool,
+}
+
+/// Why a node campaigns.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Campaign {
+    /// It has heard no leader for an election timeout.
+    Timeout,
+    /// The leader has told it to, so the voters do not protect that leader.
+    Transfer,
 }
 
 /// A `Vote` or `PreVote` message.
 #[derive(Clone, Copy)]
-pub(super) struct VoteRequest {
-    pub(super) candidate: NodeId,
-    pub(super) store: StoreId,
-    pub(super) last: EntryId,
+pub(crate) struct VoteRequest {
+    pub(crate) candidate: NodeId,
+    pub(crate) store: StoreId,
+    pub(crate) last: EntryId,
     /// Whether this node may vote for the candidate at all.
-    pub(super) is_admitted: bool,
+    pub(crate) is_admitted: bool,
     /// Whether an admitted candidate has the same store as in its earlier requests.
-    pub(super) has_known_store: bool,
+    pub(crate) has_known_store: bool,
 }
 
 impl VoteRequest {
@@ -73,11 +85,12 @@ impl Election {
             grant: Grant::recover(state),
             quorum_deadline: state.now,
             durable: (0, state.now),
+            has_formed_cluster: false,
         }
     }
 
     /// A leader's next quorum check, or another node's election timeout.
-    pub(super) fn deadline(&self, state: &State) -> Option<Time> {
+    pub(crate) fn deadline(&self, state: &State) -> Option<Time> {
         if state.is_leader() {
             return Some(self.quorum_deadline);
         }
@@ -85,11 +98,11 @@ impl Election {
         ((state.managed && state.leader().is_some()) || may_campaign(state)).then_some(self.deadline)
     }
 
-    pub(super) fn reset_timer(&mut self, state: &mut State) {
+    pub(crate) fn reset_timer(&mut self, state: &mut State) {
         self.deadline = random_deadline(state);
     }
 
-    pub(super) fn leader_heard(&mut self, state: &mut State) {
+    pub(crate) fn leader_heard(&mut self, state: &mut State) {
         self.leader_heard = Some(state.now);
         self.reset_timer(state);
     }
@@ -120,7 +133,7 @@ impl Election {
     }
 
     /// Starts a PreVote round if the node may become leader. Returns whether to campaign at once instead.
-    pub(super) fn start(&mut self, state: &mut State) -> bool {
+    pub(super) fn start_pre_vote(&mut self, state: &mut State) -> bool {
         let is_listening = state.now.since(state.started) < state.config.bootstrap_wait;
         if is_listening && state.is_newly_recovered() && !state.peers().is_empty() {
             return false;
@@ -147,12 +160,12 @@ impl Election {
     }
 
     /// Becomes a candidate in the term that the node has just entered.
-    pub(super) fn request_votes(&mut self, state: &mut State, transfer: bool) {
+    pub(super) fn request_votes(&mut self, state: &mut State, campaign: Campaign) {
         state.vote_for(state.node());
         self.votes.clear();
         state.set_role(Role::Candidate);
         let last = state.log.last_id();
-        let flags = Flags { transfer, ..Flags::default() };
+        let flags = Flags { transfer: campaign == Campaign::Transfer, ..Flags::default() };
         for peer in self.recipients(state) {
             // The request implies the candidate's own vote, which must survive a crash.
             state.outbox.push_after_hard_state(state.message(peer, Payload::Vote { last }, flags));
@@ -211,7 +224,7 @@ impl Election {
             if state.hard().vote.is_none() {
                 state.vote_for(request.candidate);
             }
-            state.has_formed_cluster |= request.last.index == 0;
+            self.has_formed_cluster |= request.last.index == 0;
             self.reset_timer(state);
         }
         granted
@@ -251,6 +264,11 @@ impl Election {
             && self.vote_granted(state, state.node(), state.store())
     }
 
+    #[cfg(all(feature = "driver", feature = "typed"))]
+    pub(crate) fn has_formed_cluster(&self) -> bool {
+        self.has_formed_cluster
+    }
+
     pub(super) fn votes(&self) -> &BTreeMap<NodeId, StoreId> {
         &self.votes
     }
@@ -260,13 +278,13 @@ impl Election {
         self.schedule_quorum_check(state);
     }
 
-    pub(super) fn schedule_quorum_check(&mut self, state: &State) {
+    pub(crate) fn schedule_quorum_check(&mut self, state: &State) {
         self.quorum_deadline = state.now + state.config.election_timeout_max;
     }
 
     /// Returns whether the leader must step down: a quorum is silent, or its own disk has stalled. A leader that
     /// cannot write still sends heartbeats, which would prevent the election of one that can.
-    pub(super) fn check_quorum(&mut self, state: &State) -> bool {
+    pub(super) fn must_step_down(&mut self, state: &State) -> bool {
         self.schedule_quorum_check(state);
         let stable = state.log.stable();
         if stable == state.log.last() || stable != self.durable.0 {
@@ -277,7 +295,7 @@ impl Election {
         state.config.check_quorum && (!has_quorum || is_stalled)
     }
 
-    pub(super) fn hash(&self, state: &State, hasher: &mut impl Hasher) {
+    pub(crate) fn hash(&self, state: &State, hasher: &mut impl Hasher) {
         self.own_vote.is_some().hash(hasher);
         if let RoleKind::PreCandidate | RoleKind::Candidate = state.role() {
             self.votes.hash(hasher);

@@ -2,8 +2,8 @@
 
 use quorate_core::NodeId;
 
-use crate::engine::readiness::Readiness;
-use crate::engine::state::{Flags, State};
+use crate::engine::consensus::Hooks;
+use crate::engine::consensus::state::{Flags, State};
 use crate::types::entry::{Entry, EntryId, EntryPayload, Index};
 use crate::types::membership::Configuration;
 use crate::types::message::Payload;
@@ -11,7 +11,7 @@ use crate::types::message::Payload;
 /// Appends the entries that follow `previous`, if the log contains that.
 pub(crate) fn append_received(
     state: &mut State,
-    readiness: &mut Readiness,
+    hooks: &mut impl Hooks,
     from: NodeId,
     previous: EntryId,
     commit: Index,
@@ -20,7 +20,7 @@ pub(crate) fn append_received(
     if !is_contiguous(previous, &entries) || entries.last().is_some_and(|e| e.id.term > state.term()) {
         return state.refuse(from, "an append whose entries do not follow each other");
     }
-    readiness.leader_has_committed(commit);
+    hooks.leader_has_committed(commit);
     let mut configurations = Vec::new();
     for entry in &entries {
         if let EntryPayload::Membership(membership) = &entry.payload {
@@ -59,6 +59,7 @@ pub(crate) fn append_received(
         }
     }
     entries.drain(..known);
+    hooks.entries_accepted(state, &entries);
     state.append(entries);
     state.commit_to(commit.min(matched));
     state.send_after_sync(from, Payload::AppendAccepted { matched });

@@ -16,7 +16,7 @@ use crate::types::identity::Identity;
 
 /// The leases that this node has granted. Until they end it votes and campaigns only in a leadership transfer.
 #[derive(Clone, Debug)]
-pub(super) struct Grant {
+pub(crate) struct Grant {
     until: Time,
 }
 

@@ -10,9 +10,8 @@ use quorate_core::{BootId, NodeId, Time};
 
 use super::applying::Applying;
 use super::replication::{self, Replication};
-use super::state::State;
-use super::verification::Verification;
-use super::{Output, ReadId, ReadLevel};
+use super::{Hooks, State};
+use crate::engine::{Output, ReadId, ReadLevel};
 use crate::types::entry::Index;
 use crate::types::envelope::Control;
 use crate::types::error::ReadError;
@@ -21,7 +20,7 @@ use crate::types::read_token::ReadToken;
 
 /// This node's pending reads, by stage.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Reads {
+pub(crate) struct Reads {
     waiting: VecDeque<Ticket>,
     /// Asked of the leader, as this node's request number `sequence`.
     asked: Vec<Ticket>,
@@ -75,12 +74,12 @@ impl Reads {
         self.confirmed.entry(index).or_default().extend(reads);
     }
 
-    pub(super) fn deadline(&self) -> Option<Time> {
+    pub(crate) fn deadline(&self) -> Option<Time> {
         self.sweep
     }
 
     /// Whether the leader has left a read unanswered for an election timeout.
-    pub(super) fn awaits_leader(&self, state: &State) -> bool {
+    pub(crate) fn awaits_leader(&self, state: &State) -> bool {
         self.asked.first().is_some_and(|ticket| {
             ticket.deadline + state.config.election_timeout_max <= state.now + state.config.read_timeout
         })
@@ -88,14 +87,11 @@ impl Reads {
 
     /// Whether no read of this node or of a follower is pending.
     #[inline]
-    pub(super) fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.count == 0 && self.round.is_none() && self.requests.is_empty()
     }
 
-    pub(super) fn read(&mut self, state: &mut State, applying: &Applying, id: ReadId, level: ReadLevel) {
-        if state.is_quarantined() {
-            return state.outbox.push(Output::ReadFailed { id, error: ReadError::Quarantined });
-        }
+    pub(crate) fn read(&mut self, state: &mut State, applying: &Applying, id: ReadId, level: ReadLevel) {
         if self.count >= state.config.reads_max {
             return state.outbox.push(Output::ReadFailed { id, error: ReadError::Overloaded });
         }
@@ -114,7 +110,7 @@ impl Reads {
     }
 
     /// Starts a round as the leader, or asks the leader for one.
-    pub(super) fn flush(&mut self, state: &mut State, replication: &mut Replication) {
+    pub(crate) fn flush(&mut self, state: &mut State, replication: &mut Replication) {
         if state.is_leader() {
             // A new configuration may need fewer confirmations.
             self.finish_round(state);
@@ -140,7 +136,7 @@ impl Reads {
         }
     }
 
-    pub(super) fn lease_read_requested(
+    pub(crate) fn lease_read_requested(
         &mut self,
         state: &mut State,
         from: NodeId,
@@ -185,7 +181,7 @@ impl Reads {
         self.finish_round(state);
     }
 
-    pub(super) fn is_confirming(&self) -> bool {
+    pub(crate) fn is_confirming(&self) -> bool {
         self.round.is_some()
     }
 
@@ -217,7 +213,7 @@ impl Reads {
     }
 
     /// Releases the reads whose index has been handed to the state machine.
-    pub(super) fn release(&mut self, state: &mut State, applying: &Applying, verification: &Verification) {
+    pub(crate) fn release(&mut self, state: &mut State, applying: &Applying, hooks: &impl Hooks) {
         if self.confirmed.is_empty() || !applying.is_restored() {
             return;
         }
@@ -225,7 +221,7 @@ impl Reads {
         let mut held = Vec::new();
         while let Some(ready) = self.confirmed.first_entry().filter(|first| *first.key() <= own.index) {
             for ticket @ Ticket { id, level, .. } in ready.remove() {
-                if verification.holds_read(state, level) {
+                if !hooks.may_serve_read(state, level) {
                     held.push(ticket);
                     continue;
                 }
@@ -242,7 +238,7 @@ impl Reads {
     }
 
     /// Repeats an unanswered request, and fails the reads that are overdue or refused.
-    pub(super) fn check_deadline(
+    pub(crate) fn check_deadline(
         &mut self,
         state: &mut State,
         applying: &Applying,

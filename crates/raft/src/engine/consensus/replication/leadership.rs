@@ -3,7 +3,7 @@
 use quorate_core::{NodeId, Time};
 
 use super::progress::{Mode, Progress};
-use crate::engine::state::State;
+use crate::engine::consensus::State;
 use crate::types::entry::Index;
 use crate::types::node_map::NodeMap;
 
@@ -21,8 +21,6 @@ pub(crate) struct Leadership {
     keep_up_index: Index,
     /// The version of a configuration that needs no further step. It is cleared when a peer's store changes.
     pub(crate) settled: Option<Index>,
-    /// When the node was elected or last took a snapshot, until the replicas have been compared after that.
-    pub(crate) uncompared_since: Option<Time>,
 }
 
 impl Leadership {
@@ -37,7 +35,6 @@ impl Leadership {
             catch_up_index: first,
             keep_up_index: first,
             settled: None,
-            uncompared_since: Some(state.now),
         }
     }
 
@@ -59,8 +56,8 @@ impl Leadership {
     }
 
     /// Starts to replicate to a node after `last`, unless it is a peer already.
-    pub(crate) fn add_peer(&mut self, node: NodeId, last: Index) -> &Progress {
-        self.peers.get_or_insert_with(node, || Progress::new(last))
+    pub(crate) fn add_peer(&mut self, node: NodeId, last: Index) {
+        self.peers.get_or_insert_with(node, || Progress::new(last));
     }
 
     /// Drops the peers that were also removed at the previous call. The delay lets their open calls be answered.

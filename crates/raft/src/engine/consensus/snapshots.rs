@@ -1,6 +1,6 @@
 //! Takes snapshots, compacts the log behind them, and installs those from a leader (Raft, section 7).
 
-pub(super) mod compaction;
+pub(crate) mod compaction;
 mod download;
 
 use bytes::Bytes;
@@ -8,23 +8,19 @@ use quorate_core::NodeId;
 
 use self::compaction::Compaction;
 use self::download::{Incoming, Received};
-use super::admin::CALLS_MAX;
 use super::applying::Applying;
-use super::membership::Membership;
-use super::readiness::Readiness;
 use super::replication::Chunk;
-use super::state::State;
-use super::tasks::{Download, Task};
-use super::{Committed, EngineOutput, Event, Output};
-use crate::engine::compat::bincode::Conversion;
+use super::{Hooks, State};
+use crate::engine::interface::CALLS_MAX;
+use crate::engine::tasks::{Download, Task};
+use crate::engine::{Committed, EngineOutput, Event, Output};
 use crate::types::entry::{EntryId, Index};
 use crate::types::error::AdminError;
 use crate::types::message::{Payload, SnapshotProgress};
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Snapshotting {
-    compaction: Compaction,
-    conversion: Conversion,
+pub(crate) struct Snapshotting {
+    pub(crate) compaction: Compaction,
     incoming: Incoming,
     /// The calls that wait for a snapshot, each with the index that it must cover.
     requests: Vec<(u64, Index)>,
@@ -35,52 +31,57 @@ pub(super) struct Snapshotting {
 
 impl Snapshotting {
     /// The state machine's database is ahead of the newest snapshot.
-    pub(super) fn resume(&mut self, state: &State) {
+    pub(crate) fn resume(&mut self, state: &State) {
         self.compaction.resume(&state.config);
     }
 
     /// Counts a batch of entries that is handed to the state machine.
-    pub(super) fn count(&mut self, state: &State, batch: &[Committed]) {
+    pub(crate) fn count(&mut self, state: &State, batch: &[Committed]) {
         self.compaction.count(&state.config, batch);
-        self.conversion.note(state, batch);
     }
 
-    pub(super) fn take_if_due(&mut self, state: &mut State, applying: &Applying) {
+    pub(crate) fn take_if_due(&mut self, state: &mut State, applying: &Applying) {
         self.compaction.start_if_due(state, applying);
     }
 
+    /// Stores a snapshot that the state machine has taken. Returns false if a newer one has overtaken it.
+    ///
     /// `bytes` is the snapshot's size, or `None` if the state machine's database stands in for its data.
-    pub(super) fn taken(&mut self, state: &mut State, last: EntryId, data: Bytes, bytes: Option<u64>) {
-        if state.rebuild_from.is_none() {
-            self.compaction.finish(state, last, data, bytes);
-        }
+    pub(crate) fn taken(
+        &mut self,
+        state: &mut State,
+        last: EntryId,
+        data: Bytes,
+        bytes: Option<u64>,
+    ) -> bool {
+        self.compaction.finish(state, last, data, bytes)
     }
 
-    pub(super) fn required(&self) -> Index {
+    pub(crate) fn required(&self) -> Index {
         self.required
     }
 
-    pub(super) fn require(&mut self, index: Index) {
+    pub(crate) fn require(&mut self, index: Index) {
         self.required = self.required.max(index);
     }
 
-    pub(super) fn require_without_log(&mut self, index: Index) {
+    pub(crate) fn require_without_log(&mut self, index: Index) {
         self.require(index);
         self.unwanted = Some(index);
     }
 
-    pub(super) fn rewrite(&mut self, state: &mut State, applying: &Applying) -> bool {
+    pub(crate) fn rewrite(&mut self, state: &mut State, applying: &Applying) -> bool {
         self.compaction.rewrite(state, applying)
     }
 
     /// No snapshot will come of the one that was started.
-    pub(super) fn abort(&mut self) {
+    pub(crate) fn abort(&mut self) {
         self.compaction.abort();
         self.required = 0;
         self.unwanted = None;
     }
 
-    pub(super) fn failed(&mut self, state: &mut State, reason: String) {
+    pub(crate) fn failed(&mut self, state: &mut State, reason: String) {
         self.abort();
         for (id, _) in self.requests.drain(..) {
             state.outbox.push(EngineOutput::AdminDone {
@@ -92,7 +93,7 @@ impl Snapshotting {
     }
 
     /// A follower needs a snapshot, and the stored one has no data.
-    pub(super) fn want_data(&mut self) {
+    pub(crate) fn want_data(&mut self) {
         self.compaction.want_data();
     }
 
@@ -100,30 +101,27 @@ impl Snapshotting {
         self.compaction.follower_installed(node);
     }
 
-    pub(super) fn request(&mut self, state: &mut State, id: u64) {
+    pub(crate) fn request(&mut self, state: &mut State, id: u64) {
         if self.requests.len() >= CALLS_MAX {
             return state.outbox.push(EngineOutput::AdminDone { id, result: Err(AdminError::Overloaded) });
         }
         self.requests.push((id, state.log.commit()));
     }
 
-    /// Removes bincode data, answers the calls that the newest snapshot satisfies, and starts one for the others.
+    /// Answers the calls that the newest snapshot satisfies, and starts one for the others.
     #[inline]
-    pub(super) fn flush(&mut self, state: &mut State, applying: &Applying, membership: &Membership) {
-        if state.attachment.is_bincode.is_some() {
-            self.conversion.advance(state, applying, &mut self.compaction);
-        }
+    pub(crate) fn flush(&mut self, state: &mut State, applying: &Applying, hooks: &impl Hooks) {
         if self.required <= state.log.snapshot().index {
             self.unwanted.take_if(|through| self.compaction.discard_unless_needed(state, *through));
         } else if self.required <= applying.dispatched() {
             self.compaction.start(state, applying);
         }
         if !self.requests.is_empty() {
-            self.answer_requests(state, applying, membership);
+            self.answer_requests(state, applying, hooks);
         }
     }
 
-    fn answer_requests(&mut self, state: &mut State, applying: &Applying, membership: &Membership) {
+    fn answer_requests(&mut self, state: &mut State, applying: &Applying, hooks: &impl Hooks) {
         while let Some(&(id, index)) = self.requests.first() {
             if index > state.log.snapshot().index {
                 if index <= applying.dispatched() {
@@ -135,29 +133,19 @@ impl Snapshotting {
                 return;
             }
             self.requests.remove(0);
-            state
-                .outbox
-                .push_after_sync(EngineOutput::AdminDone { id, result: Ok(membership.members(state)) });
+            state.outbox.push_after_sync(EngineOutput::AdminDone { id, result: Ok(hooks.members(state)) });
         }
-    }
-
-    pub(super) fn has_bincode_data(&self, state: &State) -> bool {
-        self.conversion.has_bincode_data(state)
-    }
-
-    pub(super) fn is_converting(&self, state: &State) -> bool {
-        self.conversion.is_in_progress(state)
     }
 
     /// Returns the snapshot's last entry if this chunk has completed it, and it is installed.
     pub(super) fn chunk_received(
         &mut self,
         state: &mut State,
-        readiness: &mut Readiness,
+        hooks: &mut impl Hooks,
         from: NodeId,
         chunk: Chunk,
     ) -> Option<EntryId> {
-        let received = self.incoming.chunk_received(state, readiness, from, chunk)?;
+        let received = self.incoming.chunk_received(state, hooks, from, chunk)?;
         Some(self.install(state, received))
     }
 
@@ -189,14 +177,14 @@ impl Snapshotting {
     }
 
     /// The bytes received of a leader's snapshot, and the total.
-    pub(super) fn download_progress(&self) -> Option<(u64, u64)> {
+    pub(crate) fn download_progress(&self) -> Option<(u64, u64)> {
         self.incoming.progress()
     }
 
     /// Abandons a download that the commit index has overtaken.
     #[inline]
-    pub(super) fn committed(&mut self, commit: Index) {
-        self.incoming.abandon_through(commit);
+    pub(crate) fn abandon_redundant_download(&mut self, state: &State, hooks: &impl Hooks) {
+        self.incoming.abandon_if_redundant(state, hooks);
     }
 
     pub(super) fn term_changed(&mut self) {
@@ -206,7 +194,7 @@ impl Snapshotting {
 
 /// Removes the files of older snapshots, once the newest is durable.
 fn sweep_files(state: &mut State) {
-    if state.attachment.has_snapshot_files {
+    if state.driver.has_snapshot_files {
         state.outbox.push_after_sync(Task::Sweep(state.log.snapshot().index).into());
     }
 }

@@ -6,9 +6,9 @@ use bytes::{Bytes, BytesMut};
 use quorate_core::NodeId;
 
 use super::sweep_files;
-use crate::engine::readiness::Readiness;
-use crate::engine::replication::Chunk;
-use crate::engine::state::State;
+
+use crate::engine::consensus::replication::Chunk;
+use crate::engine::consensus::{Hooks, State};
 use crate::engine::tasks::{Download, Task};
 use crate::storage::streams::IN_FILES;
 use crate::storage::{Snapshot, SnapshotMeta};
@@ -78,19 +78,20 @@ impl Incoming {
         self.0.as_ref().map(|partial| (partial.received(), partial.download.total))
     }
 
-    pub(super) fn abandon_through(&mut self, commit: Index) {
-        self.0.take_if(|partial| partial.meta.last.index <= commit);
+    #[inline]
+    pub(super) fn abandon_if_redundant(&mut self, state: &State, hooks: &impl Hooks) {
+        self.0.take_if(|partial| is_redundant(state, hooks, partial.meta.last.index));
     }
 
     pub(super) fn chunk_received(
         &mut self,
         state: &mut State,
-        readiness: &mut Readiness,
+        hooks: &mut impl Hooks,
         from: NodeId,
         Chunk { meta, total, offset, data }: Chunk,
     ) -> Option<Received> {
         let last = meta.last;
-        if last.index <= state.useless_snapshot() {
+        if is_redundant(state, hooks, last.index) {
             // What is committed here matches the leader's log, so the snapshot has nothing to add.
             let progress = SnapshotProgress::Installed;
             state.send_after_sync(from, Payload::SnapshotReply { last, progress });
@@ -106,11 +107,11 @@ impl Incoming {
             state.refuse(from, "a snapshot with an invalid position, membership or length");
             return None;
         };
-        readiness.leader_has_committed(last.index);
-        let is_streamed = state.attachment.has_snapshot_files
+        hooks.leader_has_committed(last.index);
+        let is_streamed = state.driver.has_snapshot_files
             && !configuration.is_format_1()
             && total > state.config.snapshot_part_bytes as u64;
-        if total > state.config.snapshot_bytes_max && !(is_streamed && state.attachment.is_on_disk) {
+        if total > state.config.snapshot_bytes_max && !(is_streamed && state.driver.is_on_disk) {
             let progress = SnapshotProgress::Refused;
             state.send_after_hard_state(from, Payload::SnapshotReply { last, progress });
             return None;
@@ -202,4 +203,10 @@ impl Incoming {
     }
 }
 
+/// Whether a snapshot at this index has nothing to add: its entries are committed here, and no rebuild needs it.
+fn is_redundant(state: &State, hooks: &impl Hooks, index: Index) -> bool {
+    index <= state.log.commit() && hooks.rebuild_from().is_none_or(|from| index < from)
+}
+
+/// The most chunks that wait behind a gap.
 const WAITING_MAX: usize = 1024;

@@ -7,8 +7,7 @@ use std::collections::BTreeMap;
 
 use quorate_core::{NodeId, StoreId};
 
-use crate::engine::state::State;
-use crate::engine::versions;
+use super::{Hooks, State, membership};
 use crate::types::entry::EntryId;
 use crate::types::envelope::{Header, LogState};
 use crate::types::error::Misconfiguration;
@@ -72,9 +71,9 @@ fn agrees(state: &State, node: NodeId) -> bool {
         .is_some_and(|hello| !hello.joining && hello.bootstrap == state.config.initial_members())
 }
 
-/// Appends the first entry, as the winner of the first election.
-pub(crate) fn form_cluster(state: &mut State, votes: &BTreeMap<NodeId, StoreId>) {
-    let Some(mut first) = state.config.bootstrap.as_ref().map(Configuration::of_voters) else { return };
+/// Appends the first entry, as the winner of the first election. Returns false if the config names no initial members.
+pub(super) fn form_cluster(state: &mut State, hooks: &impl Hooks, votes: &BTreeMap<NodeId, StoreId>) -> bool {
+    let Some(mut first) = state.config.bootstrap.as_ref().map(Configuration::of_voters) else { return false };
     if let Some(seed) = &state.config.seed {
         let others = first.members.iter_mut().filter(|(node, _)| **node != state.node());
         for (node, surplus) in others.skip(seed.size - 1) {
@@ -82,10 +81,11 @@ pub(crate) fn form_cluster(state: &mut State, votes: &BTreeMap<NodeId, StoreId>)
             first.voters.remove(*node);
         }
     }
-    state.has_formed_cluster = true;
+
     let instance = Instance::fresh(state.unique());
-    let revision = versions::first_revision(state, votes.keys().copied());
+    let revision = hooks.first_revision(state, votes);
     append_first_configuration(state, Configuration { revision, ..first }, instance, votes);
+    true
 }
 
 pub(crate) fn append_first_configuration(
@@ -102,5 +102,5 @@ pub(crate) fn append_first_configuration(
         state.contacts.address(*node).clone_into(&mut member.address);
     }
     state.set_identity(Identity { instance: Some(instance), ..state.identity() });
-    super::append_configuration(state, first);
+    membership::append_configuration(state, first);
 }

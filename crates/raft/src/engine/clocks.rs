@@ -7,16 +7,16 @@ use std::time::{Duration, SystemTime};
 
 use quorate_core::{NodeId, Time};
 
-use super::State;
-use crate::engine::Event;
-use crate::engine::stamped::is_stamped;
+use super::Event;
+use super::consensus::State;
+use super::stamped::is_stamped;
 use crate::types::entry::{Entry, EntryPayload};
 use crate::types::state_machine::ledger::Stamp;
 use crate::types::state_machine::{nanos, unix_nanos};
 
 /// A wall clock is kept as its distance from this node's monotonic clock, in nanoseconds.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Clocks {
+pub(super) struct Clocks {
     own: Option<i128>,
     /// Whether the state machine uses time, or the log has gained a stamp.
     are_used: bool,
@@ -32,8 +32,8 @@ pub(crate) struct Clocks {
 }
 
 impl Clocks {
-    pub(super) fn leader_changes(&mut self, had_leader: bool, now: Time) {
-        if had_leader {
+    pub(super) fn leader_changed(&mut self, previous: Option<NodeId>, now: Time) {
+        if previous.is_some() {
             self.unstamped += now.since(self.counted_to);
         }
         self.counted_to = now;
@@ -55,65 +55,67 @@ impl Clocks {
     }
 
     /// The state machine uses time.
-    pub(crate) fn enable(&mut self) {
+    pub(super) fn enable(&mut self) {
         self.are_used = true;
     }
 
     /// The clock for a hello. A cluster without stamps sends none, so its messages are the same in each run.
-    pub(crate) fn for_hello(&self, now: Time) -> Option<u64> {
-        self.own.filter(|_| self.are_used).map(|own| reading(own, now))
+    pub(super) fn for_hello(&self, now: Time) -> Option<u64> {
+        if self.are_used { Some(reading(self.own?, now)) } else { None }
     }
 
     /// Whether the leader stamps another wall clock than its own.
-    pub(crate) fn is_in_doubt(&self) -> bool {
+    pub(super) fn is_in_doubt(&self) -> bool {
         self.agreed != self.own
     }
-}
 
-impl State {
-    pub(crate) fn set_wall_clock(&mut self, time: SystemTime) {
-        self.clocks.own = Some(offset(unix_nanos(time), self.now));
-        self.compare_clocks();
+    pub(super) fn set_wall_clock(&mut self, state: &State, time: SystemTime) {
+        self.own = Some(offset(unix_nanos(time), state.now));
+        self.compare(state);
     }
 
-    pub(crate) fn start_stamping(&mut self) {
-        self.clocks.at_election = self.clocks.unstamped;
-        self.compare_clocks();
+    /// The node has been elected.
+    pub(super) fn start_stamping(&mut self, state: &State) {
+        self.at_election = self.unstamped;
+        self.compare(state);
     }
 
-    pub(crate) fn read_clocks(&self) -> Stamp {
-        let led = self.leadership().map_or(Duration::ZERO, |leadership| self.now.since(leadership.elected()));
-        let wall = self.clocks.agreed.map_or(0, |agreed| reading(agreed, self.now));
-        Stamp { wall, monotonic: nanos(self.clocks.at_election + led) }
+    /// On a leader: the stamp for a command that it appends now.
+    pub(super) fn read(&self, state: &State) -> Stamp {
+        let led =
+            state.leadership().map_or(Duration::ZERO, |leadership| state.now.since(leadership.elected()));
+        let wall = self.agreed.map_or(0, |agreed| reading(agreed, state.now));
+        Stamp { wall, monotonic: nanos(self.at_election + led) }
     }
 
     /// On a leader: chooses between its own wall clock and the latest time that a majority has reached.
-    fn compare_clocks(&mut self) {
-        let (true, Some(own), current) = (self.is_leader(), self.clocks.own, self.configuration()) else {
+    fn compare(&mut self, state: &State) {
+        let Some(own) = self.own else { return };
+        if !state.is_leader() {
             return;
-        };
+        }
+        let current = state.configuration();
         let clock = |node: &NodeId| {
-            let (at, profile) = self.contacts.get(*node)?.profile?;
+            let (at, profile) = state.contacts.get(*node)?.profile?;
             Some(profile.wall.map_or(own, |wall| offset(wall, at)))
         };
         let mut known: Vec<_> = current.voters.keys().filter_map(clock).chain([own]).collect();
         known.sort_unstable_by(|a, b| b.cmp(a));
         let majority = known[(current.voters.len() / 2).min(known.len() - 1)];
-        let is_ahead = own - majority > i128::from(nanos(self.config.clock_skew_max));
+        let is_ahead = own - majority > i128::from(nanos(state.config.clock_skew_max));
         // Before format 2.1, peers may not report their clocks at all.
         let is_unchecked = known.len() == 1 && current.voters.len() > 1 && current.revision.is_some();
-        self.clocks.agreed = (!is_unchecked).then_some(if is_ahead { majority } else { own });
-        self.clocks.is_reported &= is_ahead;
+        self.agreed = (!is_unchecked).then_some(if is_ahead { majority } else { own });
+        self.is_reported &= is_ahead;
     }
 
     /// Compares the clocks with one that a peer has just reported.
-    pub(crate) fn check_wall_clock(&mut self) {
-        self.compare_clocks();
-        let (true, Some(own), Some(agreed)) = (self.is_leader(), self.clocks.own, self.clocks.agreed) else {
-            return;
-        };
-        if own > agreed && !std::mem::replace(&mut self.clocks.is_reported, true) {
-            self.event(Event::ClockAhead { by: Duration::from_nanos(reading(own - agreed, Time::ZERO)) });
+    pub(super) fn peer_reported(&mut self, state: &mut State) {
+        self.compare(state);
+        let (Some(own), Some(agreed)) = (self.own, self.agreed) else { return };
+        if state.is_leader() && own > agreed && !self.is_reported {
+            self.is_reported = true;
+            state.event(Event::ClockAhead { by: Duration::from_nanos(reading(own - agreed, Time::ZERO)) });
         }
     }
 }

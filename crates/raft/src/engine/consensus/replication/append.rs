@@ -6,15 +6,15 @@ use quorate_core::NodeId;
 use super::progress::{Mode, Progress};
 use super::transfer::Transfer;
 use super::{peer, snapshot};
-use crate::engine::state::State;
+use crate::engine::consensus::{Hooks, State};
 use crate::engine::{LoadPurpose, LoadRequest, Output};
 use crate::types::entry::{Entry, EntryId, Index};
 use crate::types::message::Payload;
 
-pub(crate) fn flush_appends(state: &mut State) {
+pub(crate) fn flush_appends(state: &mut State, hooks: &impl Hooks) {
     let mut served = None;
     while let Some(node) = next_peer_to_serve(state, served) {
-        while send_append(state, node) {}
+        while send_append(state, hooks, node) {}
         send_commit(state, node);
         served = Some(node);
     }
@@ -32,7 +32,7 @@ fn next_peer_to_serve(state: &State, served: Option<NodeId>) -> Option<NodeId> {
 }
 
 /// Sends at most one append. Returns whether another may follow now.
-fn send_append(state: &mut State, to: NodeId) -> bool {
+fn send_append(state: &mut State, hooks: &impl Hooks, to: NodeId) -> bool {
     let messages_max = state.config.inflight_messages_max;
     let bytes_max = state.config.inflight_bytes_max;
     let now = state.now;
@@ -50,7 +50,7 @@ fn send_append(state: &mut State, to: NodeId) -> bool {
         peer.mode = Mode::Snapshot(Transfer::new(now));
         peer.rebuild = None;
         peer.answered();
-        snapshot::load_chunk(state, to);
+        snapshot::load_chunk(state, hooks, to);
         return false;
     }
     let Some(entries) = state.log.slice(next, last + 1, state.config.append_bytes_max) else {
@@ -119,7 +119,7 @@ fn send_commit(state: &mut State, to: NodeId) {
 
 /// Asks whether overdue data has arrived. A timer cannot tell a slow link from a loss, so the question is
 /// an empty message that queues behind the data. Only its answer causes a resend.
-pub(super) fn check_for_loss(state: &mut State, to: NodeId, peer_last: Index) {
+pub(super) fn check_for_loss(state: &mut State, hooks: &impl Hooks, to: NodeId, peer_last: Index) {
     let now = state.now;
     let timeout = state.config.election_timeout_min / 2;
     let before = state.log.before();
@@ -144,7 +144,7 @@ pub(super) fn check_for_loss(state: &mut State, to: NodeId, peer_last: Index) {
         Mode::Snapshot(Transfer { meta: Some(meta), total, offset, .. }) => {
             state.send(to, Payload::Snapshot { meta, total, offset, data: Bytes::new() });
         }
-        Mode::Snapshot(_) => snapshot::load_chunk(state, to),
+        Mode::Snapshot(_) => snapshot::load_chunk(state, hooks, to),
         Mode::Probe { .. } => peer.mode = Mode::Probe { sent: None },
         Mode::Replicate if peer.has_little_in_flight() => peer.probe(peer.matched + 1),
         Mode::Replicate if next <= before.index => peer.probe(next),

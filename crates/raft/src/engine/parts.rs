@@ -1,0 +1,256 @@
+//! The operational parts of the engine, and their answers to the questions of [`consensus`](super::consensus).
+
+use std::collections::BTreeMap;
+
+use quorate_core::{NodeId, StoreId};
+
+use super::admin::{self, Admin};
+use super::clocks::Clocks;
+use super::compat::bincode::Conversion;
+use super::compat::format_1::{self, Rollback};
+use super::consensus::election::VoteRequest;
+use super::consensus::leader_transfer::LeaderTransfer;
+use super::consensus::{Consensus, Hooks, State};
+use super::handshake::{self, Handshake};
+use super::member_list::MemberList;
+use super::proposals::{Forward, Proposals};
+use super::readiness::Readiness;
+use super::repair::Repairs;
+use super::sleep::Sleep;
+use super::stop_checks::StopChecks;
+use super::verification::Verification;
+use super::versions::Versions;
+use super::vocabularies::Vocabularies;
+use super::{ReadLevel, admission};
+use crate::storage::Standing;
+use crate::types::entry::{Entry, EntryId, Index};
+use crate::types::envelope::{Control, Header, StopCheck};
+use crate::types::membership::{Members, Revision};
+use crate::types::message::Payload;
+
+/// What a node does beyond the Raft algorithm. Each part owns its state, and its functions name the other parts that they need.
+#[derive(Clone, Debug)]
+pub(super) struct Parts {
+    /// Follows each proposal to its outcome, and forwards it to the leader.
+    pub(super) proposals: Proposals,
+    /// Follows an operator's calls to their outcome.
+    pub(super) admin: Admin,
+    /// Reports the members and their health.
+    pub(super) member_list: MemberList,
+    /// Decides whether this node can answer calls.
+    pub(super) readiness: Readiness,
+    /// Decides whether this node may stop.
+    pub(super) stop_checks: StopChecks,
+    /// Exchanges hellos with the peers.
+    pub(super) handshake: Handshake,
+    /// Raises the cluster's format and application version.
+    pub(super) versions: Versions,
+    /// Keeps commands out of the log that a member could not decode.
+    pub(super) vocabularies: Vocabularies,
+    /// Gives a leader the time with which it stamps commands.
+    pub(super) clocks: Clocks,
+    /// Compares the states of the replicas.
+    pub(super) verification: Verification,
+    /// Repairs a corrupt state, snapshot or log.
+    pub(super) repairs: Repairs,
+    /// Stops the timers of an idle group.
+    pub(super) sleep: Sleep,
+    /// Removes the bincode data of earlier releases.
+    pub(super) conversion: Conversion,
+    /// Detects a disk that was rolled back in format 1.
+    rollback: Rollback,
+}
+
+impl Parts {
+    pub(super) fn new(state: &State, has_log: bool) -> Self {
+        Self {
+            proposals: Proposals::default(),
+            admin: Admin::default(),
+            member_list: MemberList::default(),
+            readiness: Readiness::default(),
+            stop_checks: StopChecks::default(),
+            handshake: Handshake::new(state, has_log),
+            versions: Versions::default(),
+            vocabularies: Vocabularies::default(),
+            clocks: Clocks::default(),
+            verification: Verification::default(),
+            repairs: Repairs::default(),
+            sleep: Sleep::default(),
+            conversion: Conversion::default(),
+            rollback: Rollback::default(),
+        }
+    }
+
+    /// For an engine that has started again without its log: takes over what describes the process, and not the log.
+    pub(super) fn inherit(&mut self, old: Self) {
+        self.proposals.has_typed_commands = old.proposals.has_typed_commands;
+        self.readiness.is_monitored = old.readiness.is_monitored;
+        self.stop_checks.inherit(&old.stop_checks);
+        self.handshake.cluster_name = old.handshake.cluster_name;
+        self.versions = old.versions.without_replay();
+        self.clocks = old.clocks;
+        self.verification.inherit(&old.verification);
+        self.repairs = old.repairs;
+        self.sleep = old.sleep;
+        self.conversion.is_bincode = old.conversion.is_bincode;
+    }
+
+    /// Borrows the administrative calls together with the parts that they need.
+    pub(super) fn admin_with_context<'a>(
+        &'a mut self,
+        transfer: &'a mut LeaderTransfer,
+    ) -> (&'a mut Admin, admin::Context<'a>) {
+        let context = admin::Context {
+            transfer,
+            member_list: &self.member_list,
+            readiness: &self.readiness,
+            stop_checks: &self.stop_checks,
+            versions: &self.versions,
+            clocks: &self.clocks,
+        };
+        (&mut self.admin, context)
+    }
+}
+
+impl Hooks for Parts {
+    fn may_campaign(&mut self, state: &State) -> bool {
+        self.repairs.allows_campaign(state)
+    }
+
+    fn may_lead(&self, state: &mut State) -> bool {
+        self.handshake.check_takeover(state);
+        !state.is_stopped()
+    }
+
+    fn may_send_snapshot(&self, state: &State) -> bool {
+        self.repairs.is_snapshot_usable() && self.verification.may_send_snapshot(state)
+    }
+
+    fn may_promote(&self, state: &State, node: NodeId) -> bool {
+        !self.member_list.duplicates.suspects(state, node)
+    }
+
+    fn may_serve_read(&self, state: &State, level: ReadLevel) -> bool {
+        !self.verification.holds_read(state, level)
+    }
+
+    fn may_count(&self, state: &mut State, from: NodeId, store: StoreId, standing: Standing) -> bool {
+        format_1::counts(state, from, store, standing)
+    }
+
+    fn vote_request(
+        &self,
+        state: &State,
+        candidate: NodeId,
+        store: StoreId,
+        last: EntryId,
+        header: Option<Header>,
+    ) -> VoteRequest {
+        format_1::vote_request(state, candidate, store, last, header)
+    }
+
+    fn rebuild_from(&self) -> Option<Index> {
+        self.repairs.rebuild_from()
+    }
+
+    fn first_revision(&self, state: &State, voters: &BTreeMap<NodeId, StoreId>) -> Option<Revision> {
+        self.versions.first_revision(state, voters.keys().copied())
+    }
+
+    fn members(&self, state: &State) -> Members {
+        self.member_list.members(state, &self.versions, &self.stop_checks)
+    }
+
+    fn term_changed(&mut self, state: &mut State) {
+        self.proposals.term_changed(state);
+    }
+
+    fn leader_changed(&mut self, state: &mut State, previous: Option<NodeId>) {
+        self.clocks.leader_changed(previous, state.now);
+        self.handshake.leader_changed(state);
+        self.admin.poll_at(state.now);
+        self.readiness.leader_changed(state.leader());
+    }
+
+    fn elected(&mut self, state: &State) {
+        self.verification.require_comparison(state.now);
+        self.clocks.start_stamping(state);
+        self.handshake.poll_profiles(state, &self.versions, &self.clocks);
+    }
+
+    fn stepped_down(&mut self) {
+        self.member_list.stepped_down();
+        self.proposals.stepped_down();
+    }
+
+    fn quorum_check_due(&mut self, state: &mut State) {
+        self.member_list.check_fault_tolerance(state, &self.versions, &self.stop_checks);
+    }
+
+    fn vote_granted(&mut self, state: &mut State, candidate: NodeId) {
+        handshake::send_profile(state, &self.admin, &self.versions, &self.clocks, candidate);
+    }
+
+    fn leader_heard(&mut self, state: &mut State, header: &Header) {
+        admission::leader_header_received(state, header);
+    }
+
+    fn heartbeat_received(
+        &mut self,
+        state: &mut State,
+        leader: NodeId,
+        header: Option<Header>,
+        commit: EntryId,
+    ) {
+        if header.is_some() {
+            // The reply to the heartbeat would otherwise make this node look available.
+            if self.stop_checks.may_stop(state) || self.readiness.has_stalled_disk(state) {
+                state.send_control(leader, Control::StopCheck(0, StopCheck::Absent));
+            }
+        } else if state.managed {
+            self.rollback.check(state, commit);
+        }
+    }
+
+    fn leader_has_committed(&mut self, index: Index) {
+        self.readiness.leader_has_committed(index);
+    }
+
+    fn entries_accepted(&mut self, state: &State, entries: &[Entry]) {
+        self.clocks.entries_appended(entries, state.now);
+    }
+
+    fn snapshot_installed(&mut self, state: &mut State, last: Index) {
+        self.clocks.command_appended(state.now);
+        self.verification.forget_dissent();
+        self.repairs.state_replaced(state, last);
+        self.proposals.overtaken(state, last);
+    }
+
+    fn forwarding_received(
+        &mut self,
+        state: &mut State,
+        consensus: &mut Consensus,
+        from: NodeId,
+        payload: Payload,
+    ) {
+        match payload {
+            Payload::Forward { boot, sequence, commands } => {
+                let forward = Forward { from, boot, sequence, commands };
+                self.proposals.forward_received(
+                    state,
+                    consensus,
+                    &mut self.vocabularies,
+                    &mut self.clocks,
+                    forward,
+                );
+            }
+            Payload::Forwarded { boot, sequence, first }
+                if state.leader() == Some(from) && boot == state.boot =>
+            {
+                self.proposals.forward_answered(state, &consensus.applying, from, sequence, first);
+            }
+            _ => {}
+        }
+    }
+}
