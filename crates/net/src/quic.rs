@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
-use quinn::{ConnectionError, Incoming, ServerConfig, TransportConfig, ValidationTokenConfig, VarInt};
+use quinn::{Incoming, ServerConfig, TransportConfig, ValidationTokenConfig, VarInt};
 use quorate_core::{Checkable, InvalidConfig, NodeId, Outcome};
 use rustls::pki_types::CertificateDer;
 use thiserror::Error;
