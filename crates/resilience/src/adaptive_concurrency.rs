@@ -152,7 +152,7 @@ impl<L: LimitLaw> AdaptiveLimiter<L> {
     /// Admits a call and returns the in-flight count including it.
     pub(crate) fn take(&self, priority: Priority) -> Result<u32, Rejected> {
         let share = self.shares[priority.level()];
-        let mut lost = SpinBackoff::default();
+        let mut backoff = SpinBackoff::default();
         loop {
             let word = self.word.load(Ordering::Relaxed);
             let in_flight = word as u32;
@@ -169,7 +169,7 @@ impl<L: LimitLaw> AdaptiveLimiter<L> {
             }
             match self.word.compare_exchange_weak(word, word + 1, Ordering::AcqRel, Ordering::Relaxed) {
                 Ok(_) => return Ok(in_flight + 1),
-                Err(_) => lost = lost.wait(),
+                Err(_) => backoff = backoff.wait(),
             }
         }
     }

@@ -21,11 +21,11 @@
 //! assert!(view.endpoints[0].is_usable);
 //! ```
 
-mod asking;
 mod config;
 mod endpoint;
 mod outliers;
 mod readiness;
+mod running_checks;
 mod shared;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,7 +35,7 @@ use std::time::Duration;
 use quorate_core::{Rng, Time};
 
 pub use self::config::{CheckConfig, HealthConfig, OutlierConfig};
-use self::endpoint::{Endpoint, Standing};
+use self::endpoint::{CheckStatus, Endpoint, PendingCheck};
 pub use self::readiness::{EndpointChange, EndpointChanges, Readiness, ReadinessPublisher, readiness};
 pub use self::shared::{HealthDriver, SharedHealth};
 use crate::clock::step::SteadyTime;
@@ -79,18 +79,20 @@ pub struct Health {
     config: HealthConfig,
     endpoints: BTreeMap<NodeId, Endpoint>,
     /// Next check time of each endpoint with no check in progress.
-    asks: BTreeSet<(Time, NodeId)>,
+    next_checks: BTreeSet<(Time, NodeId)>,
     /// Check timeouts and ejection ends.
-    dues: BTreeSet<(Time, NodeId)>,
+    expiries: BTreeSet<(Time, NodeId)>,
     ejected: usize,
     keeps_last: bool,
-    questions: u64,
-    look_at: Option<Time>,
+    /// The checks started so far, which gives each its number.
+    checks_started: u64,
+    /// When outlier detection next evaluates the rates.
+    next_detection_at: Option<Time>,
     /// When the last slow start ends; `stepped` is its latest published step.
     slow_until: Time,
     stepped: Time,
-    /// Whether the view may have changed since [`take_news`](Self::take_news).
-    has_news: bool,
+    /// Whether the view may have changed since [`take_view_change`](Self::take_view_change).
+    has_view_changed: bool,
     time: SteadyTime,
     rng: Rng,
 }
@@ -144,15 +146,15 @@ impl Health {
         Ok(Self {
             config,
             endpoints: BTreeMap::new(),
-            asks: BTreeSet::new(),
-            dues: BTreeSet::new(),
+            next_checks: BTreeSet::new(),
+            expiries: BTreeSet::new(),
             ejected: 0,
             keeps_last: false,
-            questions: 0,
-            look_at: None,
+            checks_started: 0,
+            next_detection_at: None,
             slow_until: Time::ZERO,
             stepped: Time::ZERO,
-            has_news: true,
+            has_view_changed: true,
             time: SteadyTime::default(),
             rng: Rng::from_seed(crate::seed::or_own(config.seed)),
         })
@@ -176,21 +178,27 @@ impl Health {
         if self.endpoints.len() >= self.config.endpoints_max {
             return false;
         }
-        let standing = if self.config.checks.is_some() { Standing::Unproven } else { Standing::Well };
-        self.endpoints.insert(node, Endpoint::new(standing, now));
-        self.has_news = true;
+        let status = if self.config.checks.is_some() { CheckStatus::Unchecked } else { CheckStatus::Healthy };
+        self.endpoints.insert(node, Endpoint::new(status, now));
+        self.has_view_changed = true;
+        // This adds the endpoint to the timer indexes.
         self.change(node, |_| ());
-        self.look_at.get_or_insert(now + self.config.outliers.every);
+        self.next_detection_at.get_or_insert(now + self.config.outliers.every);
         true
     }
 
     /// Removes an endpoint.
     pub fn remove(&mut self, node: NodeId) {
         // Clear the ejection and pending check first, to update the indexes.
-        self.change(node, |endpoint| (endpoint.ejected_until, endpoint.open) = (None, None));
+        self.change(node, |endpoint| {
+            endpoint.ejected_until = None;
+            endpoint.pending_check = None;
+        });
         if let Some(endpoint) = self.endpoints.remove(&node) {
-            self.has_news = true;
-            endpoint.noted.ask_at.map(|at| self.asks.remove(&(at, node)));
+            self.has_view_changed = true;
+            if let Some(at) = endpoint.timers.next_check_at {
+                self.next_checks.remove(&(at, node));
+            }
         }
     }
 
@@ -209,17 +217,18 @@ impl Health {
     pub fn question(&mut self, now: Time) -> Option<HealthQuestion> {
         let now = self.advance(now);
         let checks = self.config.checks?;
-        let told = self.time.read(now) + checks.timeout;
-        let (_, node) = self.asks.first().copied().filter(|(at, _)| *at <= now)?;
-        self.questions += 1;
-        let number = self.questions;
+        let caller_deadline = self.time.read(now) + checks.timeout;
+        let (_, node) = self.next_checks.first().copied().filter(|(at, _)| *at <= now)?;
+        self.checks_started += 1;
+        let number = self.checks_started;
         let deadline = now + checks.timeout;
-        let less = self.rng.duration(Duration::ZERO..checks.every / 10);
+        // Jitter keeps the checks of different endpoints and clients from staying in step.
+        let jitter = self.rng.duration(Duration::ZERO..checks.every / 10);
         self.change(node, |endpoint| {
-            endpoint.open = Some((number, deadline));
-            endpoint.ask_at = now + (checks.every - less);
+            endpoint.pending_check = Some(PendingCheck { number, deadline });
+            endpoint.next_check_at = now + (checks.every - jitter);
         });
-        Some(HealthQuestion { node, deadline: told, number })
+        Some(HealthQuestion { node, deadline: caller_deadline, number })
     }
 
     /// Records whether a health check passed.
@@ -227,8 +236,8 @@ impl Health {
         let now = self.advance(now);
         let Some(checks) = self.config.checks else { return };
         self.change(question.node, |endpoint| {
-            if endpoint.open.is_some_and(|(number, _)| number == question.number) {
-                endpoint.answered(now, good, &checks);
+            if endpoint.pending_check.is_some_and(|check| check.number == question.number) {
+                endpoint.record_check(now, good, &checks);
             }
         });
     }
@@ -273,12 +282,14 @@ impl Health {
         if self.endpoints.is_empty() {
             return None;
         }
-        let ask = self.asks.first();
-        let due = self.dues.first();
+        let ask = self.next_checks.first();
+        let due = self.expiries.first();
         let slow =
             (self.time.newest() < self.slow_until).then(|| (self.stepped + self.step()).min(self.slow_until));
-        let first =
-            [ask.map(|(at, _)| *at), due.map(|(at, _)| *at), self.look_at, slow].into_iter().flatten().min();
+        let first = [ask.map(|(at, _)| *at), due.map(|(at, _)| *at), self.next_detection_at, slow]
+            .into_iter()
+            .flatten()
+            .min();
         first.map(|at| self.time.read(at))
     }
 
@@ -286,19 +297,21 @@ impl Health {
     pub fn view(&mut self, now: Time) -> HealthView {
         let now = self.advance(now);
         self.readmit_if_none_serves(now);
-        let judged = self.endpoints.values().filter(|endpoint| endpoint.standing != Standing::Unproven);
-        let (usable, judged) = judged.fold((0, 0), |(usable, judged), endpoint| {
-            (usable + u64::from(endpoint.is_usable()), judged + 1)
-        });
+        let mut checked = 0;
+        let mut usable = 0;
+        for endpoint in self.endpoints.values() {
+            checked += u64::from(endpoint.status != CheckStatus::Unchecked);
+            usable += u64::from(endpoint.is_usable());
+        }
         // Unchecked endpoints are not counted. If all are unchecked, panic mode applies.
         let least = self.config.panic_below;
         let is_panicking =
-            least > Rate::ZERO && !self.endpoints.is_empty() && !least.is_reached(usable, judged);
+            least > Rate::ZERO && !self.endpoints.is_empty() && !least.is_reached(usable, checked);
         let endpoints = self.endpoints.iter().map(|(node, endpoint)| EndpointView {
             node: *node,
             is_usable: is_panicking || endpoint.is_usable(),
             is_ejected: endpoint.ejected_until.is_some(),
-            fails_checks: endpoint.standing == Standing::Unwell,
+            fails_checks: endpoint.status == CheckStatus::Unhealthy,
             weight: if is_panicking { Rate::ALL } else { endpoint.weight(now, self.config.slow_start) },
         });
         HealthView { endpoints: endpoints.collect(), is_panicking }
@@ -308,50 +321,50 @@ impl Health {
     fn advance(&mut self, now: Time) -> Time {
         let now = self.time.pass(now);
         let checks = self.config.checks.unwrap_or_default();
-        while let Some((_, node)) = self.dues.first().copied().filter(|(due, _)| *due <= now) {
+        while let Some((_, node)) = self.expiries.first().copied().filter(|(due, _)| *due <= now) {
             self.change(node, |endpoint| {
-                if endpoint.open.is_some_and(|(_, deadline)| deadline <= now) {
-                    endpoint.answered(now, false, &checks);
+                if endpoint.pending_check.is_some_and(|check| check.deadline <= now) {
+                    endpoint.record_check(now, false, &checks);
                 }
                 if endpoint.ejected_until.is_some_and(|until| until <= now) {
                     endpoint.readmit(now);
                 }
             });
         }
-        if self.look_at.is_some_and(|at| at <= now) {
-            self.look(now);
-            self.look_at = Some(now + self.config.outliers.every);
+        if self.next_detection_at.is_some_and(|at| at <= now) {
+            self.detect_outliers(now);
+            self.next_detection_at = Some(now + self.config.outliers.every);
         }
         let is_growing = self.stepped < self.slow_until;
         if now >= self.stepped + self.step() || (is_growing && now >= self.slow_until) {
             self.stepped = now;
-            self.has_news |= is_growing;
+            self.has_view_changed |= is_growing;
         }
         now
     }
 
     /// Returns and clears the view-changed flag.
-    fn take_news(&mut self) -> bool {
-        std::mem::take(&mut self.has_news)
+    fn take_view_change(&mut self) -> bool {
+        std::mem::take(&mut self.has_view_changed)
     }
 
     /// Modifies an endpoint and updates the indexes.
     fn change(&mut self, node: NodeId, change: impl FnOnce(&mut Endpoint)) {
         let Some(endpoint) = self.endpoints.get_mut(&node) else { return };
         let was_ejected = endpoint.ejected_until.is_some();
-        let before = endpoint.standing;
+        let before = endpoint.status;
         change(endpoint);
         let is_ejected = endpoint.ejected_until.is_some();
-        self.has_news |= was_ejected != is_ejected || before != endpoint.standing;
+        self.has_view_changed |= was_ejected != is_ejected || before != endpoint.status;
         self.ejected = self.ejected + usize::from(is_ejected) - usize::from(was_ejected);
         if let Some(since) = endpoint.usable_since {
             self.slow_until = self.slow_until.max(since + self.config.slow_start);
         }
-        let before = std::mem::take(&mut endpoint.noted);
-        let after = endpoint.to_note(self.config.checks.is_some());
-        endpoint.noted = after;
-        note(&mut self.asks, node, before.ask_at, after.ask_at);
-        note(&mut self.dues, node, before.due, after.due);
+        let before = std::mem::take(&mut endpoint.timers);
+        let after = endpoint.required_timers(self.config.checks.is_some());
+        endpoint.timers = after;
+        reschedule(&mut self.next_checks, node, before.next_check_at, after.next_check_at);
+        reschedule(&mut self.expiries, node, before.due, after.due);
     }
 
     /// Interval between published slow-start steps.
@@ -361,15 +374,19 @@ impl Health {
 }
 
 /// Reschedules a node in a timer index.
-fn note(list: &mut BTreeSet<(Time, NodeId)>, node: NodeId, before: Option<Time>, after: Option<Time>) {
-    before.map(|at| list.remove(&(at, node)));
-    after.map(|at| list.insert((at, node)));
+fn reschedule(list: &mut BTreeSet<(Time, NodeId)>, node: NodeId, before: Option<Time>, after: Option<Time>) {
+    if let Some(at) = before {
+        list.remove(&(at, node));
+    }
+    if let Some(at) = after {
+        list.insert((at, node));
+    }
 }
 
 /// Suspects unhealthy and ejected endpoints, but not unknown or unchecked ones. It ignores panic mode.
 impl Liveness for Health {
     fn is_suspected(&self, node: NodeId) -> bool {
-        let suspect = |at: &Endpoint| at.standing == Standing::Unwell || at.ejected_until.is_some();
+        let suspect = |at: &Endpoint| at.status == CheckStatus::Unhealthy || at.ejected_until.is_some();
         self.endpoints.get(&node).is_some_and(suspect)
     }
 }

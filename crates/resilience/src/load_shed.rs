@@ -68,7 +68,7 @@ pub struct ShedQueue<T> {
 struct Entry<T> {
     item: T,
     level: usize,
-    came: Time,
+    enqueued_at: Time,
     deadline: Time,
 }
 
@@ -155,7 +155,7 @@ impl<T> ShedQueue<T> {
         priority: Priority,
         deadline: Time,
     ) -> Result<Option<(T, Rejected)>, (T, Rejected)> {
-        self.put(now, item, priority, deadline).map(|(_, gave_way)| gave_way)
+        self.put(now, item, priority, deadline).map(|(_, evicted)| evicted)
     }
 
     /// Enqueues an item and returns a handle for [`take_out`](Self::take_out).
@@ -169,18 +169,18 @@ impl<T> ShedQueue<T> {
         if now + self.service_time > deadline {
             return Err((item, Rejected::new(RejectedBy::TooLate, None)));
         }
-        let mut gave_way = None;
+        let mut evicted = None;
         if self.len >= self.config.capacity {
             let lower = self.lowest().filter(|lowest| *lowest < priority.level());
             let Some(oldest) = lower.and_then(|lowest| self.take(self.levels[lowest].first())) else {
                 return Err((item, Rejected::new(RejectedBy::QueueFull, None)));
             };
-            gave_way = Some((oldest.item, Rejected::new(RejectedBy::LowPriority, None)));
+            evicted = Some((oldest.item, Rejected::new(RejectedBy::LowPriority, None)));
         }
         let level = priority.level();
-        let entry = Entry { item, level, came: now, deadline };
+        let entry = Entry { item, level, enqueued_at: now, deadline };
         self.len += 1;
-        Ok((self.entries.push(&mut self.levels[level], entry), gave_way))
+        Ok((self.entries.push(&mut self.levels[level], entry), evicted))
     }
 
     /// Removes a cancelled call.
@@ -194,11 +194,11 @@ impl<T> ShedQueue<T> {
             self.codel.emptied();
             return None;
         };
-        let firsts = self.levels.each_ref().map(|level| self.entries.get(level.first()?));
-        let oldest = firsts.iter().flatten().map(|entry| entry.came).min();
+        let heads = self.levels.each_ref().map(|level| self.entries.get(level.first()?));
+        let oldest = heads.iter().flatten().map(|entry| entry.enqueued_at).min();
         // Shed expired calls first, including those that LIFO order would not reach.
-        let late = firsts.iter().position(|entry| entry.is_some_and(|entry| self.is_late(now, entry)));
-        let sojourn = oldest.map_or(Duration::ZERO, |came| now.since(came));
+        let late = heads.iter().position(|entry| entry.is_some_and(|entry| self.is_late(now, entry)));
+        let sojourn = oldest.map_or(Duration::ZERO, |enqueued_at| now.since(enqueued_at));
         if self.codel.should_drop(now, sojourn) && self.len > 1 {
             return self.take(self.levels[lowest].first()).map(|entry| shed(entry, RejectedBy::QueueSlow));
         }
@@ -231,7 +231,7 @@ impl<T> ShedQueue<T> {
     }
 
     fn is_late(&self, now: Time, entry: &Entry<T>) -> bool {
-        now + self.service_time > entry.deadline || now.since(entry.came) > self.config.sojourn_max
+        now + self.service_time > entry.deadline || now.since(entry.enqueued_at) > self.config.sojourn_max
     }
 
     /// Whether a call has waited for too long.
@@ -244,7 +244,7 @@ impl<T> ShedQueue<T> {
         let Some(entry) = self.entries.get(entry) else { return Time::MAX };
         let left = entry.deadline.since(Time::ZERO + self.service_time);
         let begun_by = if entry.deadline == Time::MAX { Time::MAX } else { Time::ZERO + left };
-        begun_by.min(entry.came + self.config.sojourn_max) + Duration::from_nanos(1)
+        begun_by.min(entry.enqueued_at + self.config.sojourn_max) + Duration::from_nanos(1)
     }
 
     /// The lowest priority of which there is a call.
@@ -253,10 +253,10 @@ impl<T> ShedQueue<T> {
     }
 
     fn take(&mut self, entry: Option<u32>) -> Option<Entry<T>> {
-        let name = entry?;
+        let handle = entry?;
         let level = self.entries.get(entry?)?.level;
         self.len -= 1;
-        self.entries.remove(&mut self.levels[level], name)
+        self.entries.remove(&mut self.levels[level], handle)
     }
 }
 

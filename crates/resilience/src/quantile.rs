@@ -151,7 +151,9 @@ impl Quantile {
     }
 
     fn clear(&self, half: usize) {
-        self.counts[half].iter().for_each(|count| count.store(0, Ordering::Relaxed));
+        for count in self.counts[half].iter() {
+            count.store(0, Ordering::Relaxed);
+        }
         self.totals[half].store(0, Ordering::Relaxed);
     }
 }

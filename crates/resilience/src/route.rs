@@ -183,7 +183,10 @@ impl Attempt {
         history.latest = if is_throttled { Ending::Throttled } else { Ending::Response };
         let own = history.waiting[self.index].take();
         if let Verdict::Failure(failure) = verdict {
-            let Some(own) = own.filter(|_| !is_throttled) else { return };
+            if is_throttled {
+                return;
+            }
+            let Some(own) = own else { return };
             if let Some(balancer) = own.balancer.upgrade() {
                 balancer.record_error(own.backend, failure.hint().is_some());
             }

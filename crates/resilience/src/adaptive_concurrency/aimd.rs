@@ -1,3 +1,5 @@
+//! The AIMD concurrency-limit algorithm.
+
 use std::time::Duration;
 
 use super::{LimitLaw, LimitSample};

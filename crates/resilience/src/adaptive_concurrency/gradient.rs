@@ -1,3 +1,5 @@
+//! The Gradient2 concurrency-limit algorithm, which compares latency with its long-term average.
+
 use std::time::Duration;
 
 use super::{LimitLaw, LimitSample};

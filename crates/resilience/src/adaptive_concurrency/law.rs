@@ -1,3 +1,5 @@
+//! The interface between an adaptive limiter and its algorithm.
+
 use std::time::Duration;
 
 use quorate_core::Time;

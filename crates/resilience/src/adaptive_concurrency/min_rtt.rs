@@ -1,3 +1,5 @@
+//! Envoy's concurrency-limit algorithm, which measures its baseline latency at low concurrency.
+
 use std::time::Duration;
 
 use quorate_core::{Rng, Time};
@@ -40,7 +42,7 @@ pub struct MinRtt {
     config: MinRttConfig,
     limit: u32,
     /// Baseline median latency in nanoseconds; zero until measured.
-    base: u64,
+    baseline_nanos: u64,
     /// Calls admitted before this time are ignored.
     epoch: Time,
     measuring: bool,
@@ -137,7 +139,7 @@ impl MinRtt {
         Ok(Self {
             config,
             limit: config.probe_limit,
-            base: 0,
+            baseline_nanos: 0,
             epoch: Time::ZERO,
             measuring: true,
             window_end: Time::MAX,
@@ -157,10 +159,10 @@ impl MinRtt {
 
     /// Returns the baseline latency, or zero before it is first measured.
     pub fn baseline(&self) -> Duration {
-        Duration::from_nanos(self.base)
+        Duration::from_nanos(self.baseline_nanos)
     }
 
-    fn measure(&mut self, now: Time) {
+    fn start_measurement(&mut self, now: Time) {
         self.measuring = true;
         self.epoch = now;
         self.limit = self.config.probe_limit;
@@ -168,21 +170,21 @@ impl MinRtt {
     }
 
     /// Reschedules timers that a clock step back left too far in the future.
-    fn go_back(&mut self, now: Time) {
+    fn handle_clock_step(&mut self, now: Time) {
         // Tolerate concurrent completions that are reported out of order.
-        let apart = self.config.window.max(Duration::from_nanos(SKEW_TOLERANCE_NANOS));
-        if self.epoch > now + apart {
-            return self.measure(now);
+        let tolerance = self.config.window.max(Duration::from_nanos(SKEW_TOLERANCE_NANOS));
+        if self.epoch > now + tolerance {
+            return self.start_measurement(now);
         }
         if self.measuring {
             return;
         }
         let window = now + self.config.window;
         let probe = now + self.config.probe_every;
-        if self.window_end > window + apart {
+        if self.window_end > window + tolerance {
             self.window_end = window;
         }
-        if self.probe_at > probe + self.config.probe_every / 10 + apart {
+        if self.probe_at > probe + self.config.probe_every / 10 + tolerance {
             self.probe_at = probe;
         }
     }
@@ -193,8 +195,8 @@ impl MinRtt {
         self.most_in_flight = 0;
     }
 
-    fn measured(&mut self, now: Time) {
-        self.base = median(&mut self.rtts);
+    fn finish_measurement(&mut self, now: Time) {
+        self.baseline_nanos = median(&mut self.rtts);
         self.measuring = false;
         self.lowest_windows = 0;
         let more = self.rng.duration(Duration::ZERO..self.config.probe_every / 10);
@@ -208,7 +210,7 @@ impl MinRtt {
         let mut next = if self.rtts.is_empty() {
             before
         } else {
-            step(before, self.base, median(&mut self.rtts), self.config.buffer)
+            step(before, self.baseline_nanos, median(&mut self.rtts), self.config.buffer)
         };
         if self.most_in_flight.saturating_mul(2) < before {
             next = next.min(before);
@@ -222,7 +224,7 @@ impl MinRtt {
         self.window_end = now + self.config.window;
         self.clear();
         if self.lowest_windows >= LOWEST_WINDOWS {
-            self.measure(now);
+            self.start_measurement(now);
         }
     }
 }
@@ -233,22 +235,22 @@ impl LimitLaw for MinRtt {
     }
 
     fn sample(&mut self, sample: &LimitSample) {
-        self.go_back(sample.now);
+        self.handle_clock_step(sample.now);
         if sample.began < self.epoch {
             return;
         }
         if sample.dropped {
             self.dropped = self.dropped.saturating_add(1);
-        } else if let Some(rtt) = sample.rtt_nanos().filter(|_| self.rtts.len() < RTTS_MAX) {
-            self.rtts.push(rtt);
+        } else if self.rtts.len() < RTTS_MAX {
+            self.rtts.extend(sample.rtt_nanos());
         }
         self.most_in_flight = self.most_in_flight.max(sample.in_flight);
         if self.measuring {
             if self.rtts.len() >= self.config.probe_calls as usize {
-                self.measured(sample.now);
+                self.finish_measurement(sample.now);
             }
         } else if sample.now >= self.probe_at {
-            self.measure(sample.now);
+            self.start_measurement(sample.now);
         } else if sample.now >= self.window_end {
             self.close_window(sample.now);
         }
@@ -260,8 +262,8 @@ fn median(rtts: &mut [u64]) -> u64 {
     *rtts.select_nth_unstable(middle).1
 }
 
-fn step(limit: u32, base: u64, rtt: u64, buffer: Rate) -> u32 {
-    let buffered = base as f64 * (1.0 + f64::from(buffer.get()) / 1e6);
+fn step(limit: u32, baseline_nanos: u64, rtt: u64, buffer: Rate) -> u32 {
+    let buffered = baseline_nanos as f64 * (1.0 + f64::from(buffer.get()) / 1e6);
     let gradient = (buffered / rtt as f64).clamp(0.5, 2.0);
     let grown = f64::from(limit) * gradient;
     (grown + grown.sqrt()) as u32

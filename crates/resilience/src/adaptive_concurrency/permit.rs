@@ -1,3 +1,5 @@
+//! The permit through which a caller reports one call's latency or drop.
+
 use std::fmt;
 use std::marker::PhantomData;
 use std::ops::Deref;

@@ -1,3 +1,5 @@
+//! The Vegas concurrency-limit algorithm, which estimates the server's queue.
+
 use quorate_core::Rng;
 
 use super::{LimitLaw, LimitSample};

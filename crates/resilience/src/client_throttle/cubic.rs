@@ -1,3 +1,5 @@
+//! The CUBIC send rate, without locks or I/O.
+
 use std::time::Duration;
 
 use quorate_core::Time;

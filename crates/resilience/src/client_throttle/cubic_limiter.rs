@@ -1,3 +1,5 @@
+//! The CUBIC send rate as a pipeline stage.
+
 use std::fmt;
 use std::time::Duration;
 

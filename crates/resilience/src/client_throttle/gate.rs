@@ -1,3 +1,5 @@
+//! Client-side throttling as a pipeline stage.
+
 use quorate_core::Time;
 
 use super::{Admission, AdmissionRule};

@@ -1,3 +1,5 @@
+//! The sliding window behind client-side throttling.
+
 use std::time::Duration;
 
 use quorate_core::Time;

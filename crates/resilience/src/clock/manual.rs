@@ -80,7 +80,9 @@ impl ManualClock {
         drop(shared);
         // Wake in deadline order, outside the lock because wakers run user code.
         due.sort_by_key(|sleeper| (sleeper.until, sleeper.id));
-        due.into_iter().for_each(|sleeper| sleeper.waker.wake());
+        for sleeper in due {
+            sleeper.waker.wake();
+        }
     }
 
     /// Returns when the earliest pending timer is due.

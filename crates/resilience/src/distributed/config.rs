@@ -1,3 +1,5 @@
+//! A distributed limiter's settings, and the default size of its batches.
+
 use std::time::Duration;
 
 use quorate_core::{Checkable, InvalidConfig};

@@ -1,3 +1,5 @@
+//! The public limiter, which adds a lock, a clock and a deadline to a [`State`].
+
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

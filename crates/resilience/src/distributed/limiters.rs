@@ -1,3 +1,5 @@
+//! The handle that starts and stops a node's limiters.
+
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;

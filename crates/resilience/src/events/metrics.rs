@@ -133,8 +133,9 @@ impl Observer for MetricsObserver {
         match event.kind {
             EventKind::Rejected { reason, .. } => {
                 self.ended(event, &self.rejected, &self.took_rejected);
-                let index = REASONS.iter().position(|(known, _)| *known == reason);
-                index.into_iter().for_each(|index| self.rejections[index].increment(1));
+                if let Some(index) = REASONS.iter().position(|(known, _)| *known == reason) {
+                    self.rejections[index].increment(1);
+                }
             }
             EventKind::TimedOut { .. } => self.timeouts.increment(1),
             EventKind::AttemptFailed { .. } => self.attempts_failed.increment(1),

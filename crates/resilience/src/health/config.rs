@@ -1,3 +1,5 @@
+//! The settings of health checks and outlier detection.
+
 use std::time::Duration;
 
 use crate::{ConfigError, Rate};

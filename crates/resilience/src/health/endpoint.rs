@@ -1,3 +1,5 @@
+//! One endpoint's check results, ejections and slow start.
+
 use std::time::Duration;
 
 use quorate_core::Time;
@@ -8,14 +10,14 @@ use crate::Rate;
 /// What is known of one endpoint.
 #[derive(Clone, Debug)]
 pub(super) struct Endpoint {
-    pub(super) standing: Standing,
+    pub(super) status: CheckStatus,
     /// Consecutive passed or failed checks.
     streak: u32,
     streak_is_good: bool,
     /// Next check time.
-    pub(super) ask_at: Time,
-    /// Number and deadline of the pending check.
-    pub(super) open: Option<(u64, Time)>,
+    pub(super) next_check_at: Time,
+    /// The check in progress.
+    pub(super) pending_check: Option<PendingCheck>,
     pub(super) ejected_until: Option<Time>,
     /// Ejection multiplier.
     ejections: u32,
@@ -33,31 +35,39 @@ pub(super) struct Endpoint {
     pub(super) failures: u64,
     /// Start of slow start.
     pub(super) usable_since: Option<Time>,
-    pub(super) noted: Noted,
+    pub(super) timers: Timers,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PendingCheck {
+    /// Tells this check's result from the late result of an earlier check.
+    pub(super) number: u64,
+    pub(super) deadline: Time,
 }
 
 /// An endpoint's entries in the timer indexes: its next check, and its check timeout or ejection end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) struct Noted {
-    pub(super) ask_at: Option<Time>,
+pub(super) struct Timers {
+    pub(super) next_check_at: Option<Time>,
     pub(super) due: Option<Time>,
 }
 
+/// What the active checks say. Ejection is independent of it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Standing {
-    Unproven,
-    Well,
-    Unwell,
+pub(super) enum CheckStatus {
+    Unchecked,
+    Healthy,
+    Unhealthy,
 }
 
 impl Endpoint {
-    pub(super) fn new(standing: Standing, now: Time) -> Self {
+    pub(super) fn new(status: CheckStatus, now: Time) -> Self {
         Self {
-            standing,
+            status,
             streak: 0,
             streak_is_good: true,
-            ask_at: now,
-            open: None,
+            next_check_at: now,
+            pending_check: None,
             ejected_until: None,
             ejections: 0,
             was_ejected: false,
@@ -68,27 +78,27 @@ impl Endpoint {
             failures_in_a_row: 0,
             calls: 0,
             failures: 0,
-            usable_since: (standing == Standing::Well).then_some(now),
-            noted: Noted::default(),
+            usable_since: (status == CheckStatus::Healthy).then_some(now),
+            timers: Timers::default(),
         }
     }
 
     /// The index entries that the current state requires.
-    pub(super) fn to_note(&self, is_asked: bool) -> Noted {
-        let answer = self.open.map(|(_, deadline)| deadline);
-        Noted {
-            ask_at: (is_asked && self.open.is_none()).then_some(self.ask_at),
+    pub(super) fn required_timers(&self, has_checks: bool) -> Timers {
+        let answer = self.pending_check.map(|check| check.deadline);
+        Timers {
+            next_check_at: (has_checks && self.pending_check.is_none()).then_some(self.next_check_at),
             due: [answer, self.ejected_until].into_iter().flatten().min(),
         }
     }
 
     pub(super) fn is_usable(&self) -> bool {
-        self.standing == Standing::Well && self.ejected_until.is_none()
+        self.status == CheckStatus::Healthy && self.ejected_until.is_none()
     }
 
     /// Whether it can take calls when it is not ejected.
     pub(super) fn can_serve(&self) -> bool {
-        self.standing == Standing::Well && !self.is_draining
+        self.status == CheckStatus::Healthy && !self.is_draining
     }
 
     pub(super) fn is_serving(&self) -> bool {
@@ -103,16 +113,16 @@ impl Endpoint {
     }
 
     /// Applies a check result.
-    pub(super) fn answered(&mut self, now: Time, good: bool, checks: &CheckConfig) {
-        self.open = None;
+    pub(super) fn record_check(&mut self, now: Time, good: bool, checks: &CheckConfig) {
+        self.pending_check = None;
         self.streak = if good == self.streak_is_good { self.streak.saturating_add(1) } else { 1 };
         self.streak_is_good = good;
-        self.standing = match (self.standing, good) {
-            (Standing::Unproven, true) => Standing::Well,
-            (Standing::Unproven, false) => Standing::Unwell,
-            (Standing::Unwell, true) if self.streak >= checks.rise => Standing::Well,
-            (Standing::Well, false) if self.streak >= checks.fall => Standing::Unwell,
-            (standing, _) => standing,
+        self.status = match (self.status, good) {
+            (CheckStatus::Unchecked, true) => CheckStatus::Healthy,
+            (CheckStatus::Unchecked, false) => CheckStatus::Unhealthy,
+            (CheckStatus::Unhealthy, true) if self.streak >= checks.rise => CheckStatus::Healthy,
+            (CheckStatus::Healthy, false) if self.streak >= checks.fall => CheckStatus::Unhealthy,
+            (status, _) => status,
         };
         let is_stale = std::mem::take(&mut self.is_check_stale);
         // A check that sees the fault can be trusted to see the recovery.
@@ -121,7 +131,7 @@ impl Endpoint {
             self.is_on_probation = true;
             self.readmit(now);
         }
-        self.settle(now);
+        self.update_usable_since(now);
     }
 
     pub(super) fn eject(&mut self, now: Time, first: Duration, longest: Duration) {
@@ -133,8 +143,8 @@ impl Endpoint {
         self.failures_in_a_row = 0;
         self.was_ejected = true;
         self.may_return_early = !self.is_on_probation || !self.streak_is_good;
-        self.is_check_stale = self.open.is_some();
-        self.settle(now);
+        self.is_check_stale = self.pending_check.is_some();
+        self.update_usable_since(now);
     }
 
     /// Restarts the counts. A healthy interval spent wholly in service lowers the ejection multiplier.
@@ -152,22 +162,24 @@ impl Endpoint {
     pub(super) fn readmit(&mut self, now: Time) {
         self.ejected_until = None;
         self.failures_in_a_row = 0;
-        self.settle(now);
+        self.update_usable_since(now);
     }
 
-    /// How much of its weight it has now.
+    /// The fraction of its normal traffic, which slow start raises from 10 % to all.
     pub(super) fn weight(&self, now: Time, slow_start: Duration) -> Rate {
-        const LEAST: u128 = 100_000;
+        const WEIGHT_MIN_PER_MILLION: u128 = 100_000;
         let Some(since) = self.usable_since else { return Rate::ZERO };
         let passed = now.since(since).as_nanos();
         let whole = slow_start.as_nanos();
         if passed >= whole {
             return Rate::ALL;
         }
-        Rate::per_million(u32::try_from((passed * 1_000_000 / whole).max(LEAST)).unwrap_or(u32::MAX))
+        Rate::per_million(
+            u32::try_from((passed * 1_000_000 / whole).max(WEIGHT_MIN_PER_MILLION)).unwrap_or(u32::MAX),
+        )
     }
 
-    fn settle(&mut self, now: Time) {
+    fn update_usable_since(&mut self, now: Time) {
         self.usable_since = if self.is_usable() { self.usable_since.or(Some(now)) } else { None };
     }
 }

@@ -7,8 +7,8 @@ use super::endpoint::Endpoint;
 use crate::Rate;
 
 impl Health {
-    /// Ejects those whose rates are bad, and starts counting anew.
-    pub(super) fn look(&mut self, now: Time) {
+    /// Ends an interval: ejects the outliers, worst first, and restarts the counts.
+    pub(super) fn detect_outliers(&mut self, now: Time) {
         let outliers = self.config.outliers;
         let counted = |endpoint: &Endpoint| endpoint.calls >= outliers.minimum_calls;
         let rates: Vec<(NodeId, f64)> = self
@@ -70,8 +70,8 @@ impl Health {
 
 /// The success rate below which an endpoint is an outlier.
 fn floor(rates: &[(NodeId, f64)], thousandths: u32, least: Rate) -> Option<f64> {
-    const ENOUGH: usize = 5;
-    if rates.len() < ENOUGH || thousandths == 0 {
+    const ENDPOINTS_MIN: usize = 5;
+    if rates.len() < ENDPOINTS_MIN || thousandths == 0 {
         return None;
     }
     let count = rates.len() as f64;

@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Waker};
 
 use quorate_core::{Liveness, NodeId, Time};
 
-use super::asking::Asking;
+use super::running_checks::RunningChecks;
 use super::{Health, HealthConfig, HealthQuestion, HealthView};
 use crate::sync::{Mutex, hold};
 use crate::{ConfigError, Readiness, ReadinessPublisher, Timer, readiness};
@@ -60,7 +60,7 @@ struct Shared<C> {
 struct State {
     health: Health,
     driver: Option<Waker>,
-    is_over: bool,
+    is_closed: bool,
 }
 
 impl<C: Timer> SharedHealth<C> {
@@ -71,7 +71,7 @@ impl<C: Timer> SharedHealth<C> {
     /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn new(config: HealthConfig, clock: C) -> Result<(Self, HealthDriver<C>), ConfigError> {
         let (publisher, views) = readiness(HealthView::default());
-        let state = State { health: Health::new(config)?, driver: None, is_over: false };
+        let state = State { health: Health::new(config)?, driver: None, is_closed: false };
         let shared = Arc::new(Shared { clock, state: Mutex::new(state) });
         let driver = HealthDriver { shared: shared.clone(), publisher };
         Ok((Self { handle: Arc::new(Handle(shared)), views }, driver))
@@ -98,9 +98,11 @@ impl<C: Timer> SharedHealth<C> {
         let (changed, woken) = {
             let mut state = hold(state);
             let changed = change(&mut state.health, now);
-            (changed, if state.health.has_news { state.driver.take() } else { None })
+            (changed, if state.health.has_view_changed { state.driver.take() } else { None })
         };
-        woken.into_iter().for_each(Waker::wake);
+        if let Some(waker) = woken {
+            waker.wake();
+        }
         changed
     }
 }
@@ -127,18 +129,22 @@ impl<C: Timer> HealthDriver<C> {
         Ask: FnMut(NodeId) -> Answer,
         Answer: Future<Output = bool>,
     {
-        let mut asking = Asking::new();
+        let mut running_checks = RunningChecks::new();
         let mut sleep = pin!(None::<C::Sleep>);
         let mut sleep_until = Time::MAX;
         poll_fn(|context| {
             loop {
                 let now = self.shared.clock.now();
-                asking.take(now, context.waker(), |question, good| {
+                running_checks.poll(now, context.waker(), |question, good| {
                     hold(&self.shared.state).health.answer(now, question, good);
                 });
-                let Some((questions, due)) = self.look(now, context) else { return Poll::Ready(()) };
+                let Some((questions, due)) = self.publish_and_collect_due(now, context) else {
+                    return Poll::Ready(());
+                };
                 if !questions.is_empty() {
-                    questions.into_iter().for_each(|question| asking.ask(question, ask(question.node)));
+                    for question in questions {
+                        running_checks.add(question, ask(question.node));
+                    }
                     continue;
                 }
                 if sleep.is_none() || sleep_until != due {
@@ -155,18 +161,22 @@ impl<C: Timer> HealthDriver<C> {
     }
 
     /// Publishes changes. Returns the due checks and the next wake-up time, or `None` if all handles are gone.
-    fn look(&self, now: Time, context: &mut Context<'_>) -> Option<(Vec<HealthQuestion>, Time)> {
+    fn publish_and_collect_due(
+        &self,
+        now: Time,
+        context: &mut Context<'_>,
+    ) -> Option<(Vec<HealthQuestion>, Time)> {
         // Clone and drop wakers outside the lock, because they run user code.
         let waker = context.waker().clone();
         let (questions, view, due, before) = {
             let mut state = hold(&self.shared.state);
-            if state.is_over {
+            if state.is_closed {
                 return None;
             }
             let before = state.driver.replace(waker);
             let health = &mut state.health;
             let questions = std::iter::from_fn(|| health.question(now)).collect();
-            let view = health.take_news().then(|| health.view(now));
+            let view = health.take_view_change().then(|| health.view(now));
             (questions, view, health.deadline().unwrap_or(Time::MAX), before)
         };
         drop(before);
@@ -181,10 +191,12 @@ impl<C> Drop for Handle<C> {
     fn drop(&mut self) {
         let woken = {
             let mut state = hold(&self.0.state);
-            state.is_over = true;
+            state.is_closed = true;
             state.driver.take()
         };
-        woken.into_iter().for_each(Waker::wake);
+        if let Some(waker) = woken {
+            waker.wake();
+        }
     }
 }
 

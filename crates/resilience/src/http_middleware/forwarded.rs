@@ -31,7 +31,7 @@ fn node(text: &[u8]) -> Option<IpAddr> {
     match text.strip_prefix('[') {
         Some(rest) => {
             let (host, port) = rest.split_once(']')?;
-            host.parse().ok().filter(|_| port.is_empty() || port.starts_with(':'))
+            if port.is_empty() || port.starts_with(':') { host.parse().ok() } else { None }
         }
         // Some proxies omit the brackets of an IPv6 address.
         None => text.parse().ok().or_else(|| text.split_once(':')?.0.parse().ok()),

@@ -1,3 +1,5 @@
+//! CoDel, which tells a standing queue from a short burst.
+
 use std::time::Duration;
 
 use quorate_core::Time;
@@ -144,7 +146,7 @@ impl Codel {
         now >= until
     }
 
-    /// The interval over the root of the count, to the nanosecond.
+    /// The control law of RFC 8289: `interval / sqrt(count)`, to the nanosecond.
     fn gap(&self) -> Duration {
         let interval = self.config.interval.as_nanos();
         let gap = (interval * interval / u128::from(self.count.max(1))).isqrt();

@@ -1,3 +1,5 @@
+//! DAGOR, which moves a priority threshold until the queueing delay is acceptable.
+
 use std::fmt;
 use std::time::Duration;
 
@@ -44,7 +46,8 @@ pub struct Dagor {
     config: DagorConfig,
     /// Levels below this number are served.
     served_below: AtomicU64,
-    came: Box<[AtomicU64]>,
+    /// The calls of each level in this window, admitted or not.
+    arrivals: Box<[AtomicU64]>,
     count: AtomicU64,
     admitted: AtomicU64,
     queued: AtomicU64,
@@ -113,7 +116,7 @@ const USERS: u16 = 128;
 /// Smaller under loom, to bound the state space.
 const LEVELS: usize = if cfg!(quorate_loom) { 4 } else { 64 * USERS as usize };
 /// Maximum levels without arrivals to reopen per window.
-const UNKNOWN_MAX: usize = LEVELS.div_ceil(100);
+const EMPTY_LEVELS_MAX: usize = LEVELS.div_ceil(100);
 
 impl Dagor {
     /// Creates a controller that admits all levels.
@@ -126,7 +129,7 @@ impl Dagor {
         Ok(Self {
             config,
             served_below: AtomicU64::new(LEVELS as u64),
-            came: (0..LEVELS).map(|_| AtomicU64::new(0)).collect(),
+            arrivals: (0..LEVELS).map(|_| AtomicU64::new(0)).collect(),
             count: AtomicU64::new(0),
             admitted: AtomicU64::new(0),
             queued: AtomicU64::new(0),
@@ -153,7 +156,7 @@ impl Dagor {
     pub fn admit(&self, now: Time, level: u16) -> Result<(), Rejected> {
         self.close_window(now);
         let level = usize::from(level).min(LEVELS - 1);
-        self.came[level].fetch_add(1, Ordering::Relaxed);
+        self.arrivals[level].fetch_add(1, Ordering::Relaxed);
         self.count.fetch_add(1, Ordering::Relaxed);
         if (level as u64) < self.served_below.load(Ordering::Relaxed) {
             self.admitted.fetch_add(1, Ordering::Relaxed);
@@ -196,39 +199,51 @@ impl Dagor {
         }
         let end = (now + self.config.window).as_nanos();
         if self.window_end.swap(end, Ordering::Relaxed) == 0 {
-            return; // The first call of all only begins the first window.
+            return; // The very first call only begins the first window.
         }
         // Reset the count first, so that other threads do not also find the window full.
         let all = self.count.swap(0, Ordering::Relaxed);
         let queued = self.queued.swap(0, Ordering::Relaxed);
         let mean = self.queued_nanos.swap(0, Ordering::Relaxed).checked_div(queued).unwrap_or(0);
         let admitted = self.admitted.swap(0, Ordering::Relaxed);
-        let came = |level: usize| self.came[level].load(Ordering::Relaxed);
+        let arrivals = |level: usize| self.arrivals[level].load(Ordering::Relaxed);
         let overloaded = u128::from(mean) > self.config.queue_time.as_nanos();
         let before = self.served_below.load(Ordering::Relaxed) as usize;
         let next = if overloaded {
             let fewer = (admitted * u64::from(self.config.less_percent)).div_ceil(100);
             // Keep the most important level open, so that samples keep arriving.
-            walk(before, fewer, LEVELS, |level| (level > 1).then(|| (level - 1, came(level - 1))))
+            move_threshold(before, fewer, LEVELS, |level| {
+                (level > 1).then(|| (level - 1, arrivals(level - 1)))
+            })
         } else {
             let more = (all * u64::from(self.config.more_percent)).div_ceil(100).max(1);
             // Clients that know the threshold hide the demand above it, so reopen gradually.
-            walk(before, more, UNKNOWN_MAX, |level| (level < LEVELS).then(|| (level + 1, came(level))))
+            move_threshold(before, more, EMPTY_LEVELS_MAX, |level| {
+                (level < LEVELS).then(|| (level + 1, arrivals(level)))
+            })
         };
         self.served_below.store(next as u64, Ordering::Relaxed);
-        self.came.iter().for_each(|count| count.store(0, Ordering::Relaxed));
+        for count in &self.arrivals {
+            count.store(0, Ordering::Relaxed);
+        }
     }
 }
 
-/// Moves the threshold past `wanted` calls, stopping after `unknown` empty levels or at the end.
-fn walk(from: usize, wanted: u64, unknown: usize, step: impl Fn(usize) -> Option<(usize, u64)>) -> usize {
+/// Moves the threshold past `wanted` calls, stopping after `empty_levels_left` empty levels or at the end.
+fn move_threshold(
+    from: usize,
+    wanted: u64,
+    empty_levels_left: usize,
+    step: impl Fn(usize) -> Option<(usize, u64)>,
+) -> usize {
     let mut level = from;
     let mut passed = 0;
-    let mut unknown = unknown;
-    while passed < wanted && unknown > 0 {
+    let mut empty_levels_left = empty_levels_left;
+    while passed < wanted && empty_levels_left > 0 {
         let Some((next, count)) = step(level) else { break };
-        (level, passed) = (next, passed + count);
-        unknown -= usize::from(count == 0);
+        level = next;
+        passed += count;
+        empty_levels_left -= usize::from(count == 0);
     }
     level
 }

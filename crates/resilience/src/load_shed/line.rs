@@ -1,3 +1,5 @@
+//! The load-shedding queue as a pipeline stage.
+
 use std::fmt;
 use std::task::{Context, Waker};
 use std::time::Duration;
@@ -64,11 +66,16 @@ impl ShedLine {
     pub fn new(at_once: u32, config: ShedQueueConfig) -> Result<Self, ConfigError> {
         ConfigError::first([("at_once", at_once.into(), "at least 1", at_once > 0)])?;
         let queue = ShedQueue::new(config)?;
-        let turns = Turns::default();
         let service_time = Quantile::new(Rate::percent(50), Duration::from_secs(30))?;
-        let none = Duration::ZERO;
-        let ended = Time::ZERO;
-        let shared = Shared { queue, service_time: none, last_took: none, ended, turns, running: 0, at_once };
+        let shared = Shared {
+            queue,
+            service_time: Duration::ZERO,
+            last_took: Duration::ZERO,
+            ended: Time::ZERO,
+            turns: Turns::default(),
+            running: 0,
+            at_once,
+        };
         Ok(Self { shared: Mutex::new(shared), service_time })
     }
 
@@ -98,7 +105,7 @@ impl ShedLine {
         let (result, mut woken) = {
             let mut shared = hold(&self.shared);
             shared.service_time = service_time;
-            shared.expect(now);
+            shared.update_service_time(now);
             let result = change(&mut shared);
             (result, shared.serve(now))
         };
@@ -110,7 +117,7 @@ impl ShedLine {
     }
 
     /// Polls a queue slot. A final result frees the slot.
-    fn look_from(&self, at: u32, now: Time, waker: Option<Waker>) -> Result<Turn, Rejected> {
+    fn poll_waiter(&self, at: u32, now: Time, waker: Option<Waker>) -> Result<Turn, Rejected> {
         let (answer, old) = {
             let mut shared = hold(&self.shared);
             let entry = shared.turns.entry(at);
@@ -123,7 +130,7 @@ impl ShedLine {
                 }
                 None => {
                     let turn = Turn::Waits { ticket: at.into(), look_at: shared.queue.late_at(entry) };
-                    (Ok(turn), waker.and_then(|waker| shared.turns.keep(at, waker)))
+                    (Ok(turn), waker.and_then(|waker| shared.turns.replace_waker(at, waker)))
                 }
             }
         };
@@ -134,7 +141,7 @@ impl ShedLine {
 
 impl Shared {
     /// Sets the expected service time. It is lowered while idle, because only a new call can show recovery.
-    fn expect(&mut self, now: Time) {
+    fn update_service_time(&mut self, now: Time) {
         self.queue.set_service_time(if self.running > 0 {
             self.service_time
         } else if now.since(self.ended) < self.service_time {
@@ -147,16 +154,16 @@ impl Shared {
     /// Admits waiters until one needs waking. Wake it outside the lock, then call again.
     fn serve(&mut self, now: Time) -> Option<Waker> {
         loop {
-            self.expect(now);
+            self.update_service_time(now);
             if self.running >= self.at_once {
                 return None;
             }
             let woken = match self.queue.pop(now)? {
                 Popped::Run(at) => {
                     self.running += 1;
-                    self.turns.tell(at, Ok(()))
+                    self.turns.set_answer(at, Ok(()))
                 }
-                Popped::Shed(at, why) => self.turns.tell(at, Err(why)),
+                Popped::Shed(at, why) => self.turns.set_answer(at, Err(why)),
             };
             if woken.is_some() {
                 return woken;
@@ -186,18 +193,20 @@ impl Gate for ShedLine {
     fn line_up(&self, now: Time, caller: &Caller, deadline: Time) -> Result<Turn, Rejected> {
         let pushed = self.change(now, |shared| {
             let at = shared.turns.next();
-            let (entry, gave_way) = shared.queue.put(now, at, caller.priority, deadline)?;
+            let (entry, evicted) = shared.queue.put(now, at, caller.priority, deadline)?;
             shared.turns.begin(entry);
-            Ok((at, gave_way.and_then(|(other, why)| shared.turns.tell(other, Err(why)))))
+            Ok((at, evicted.and_then(|(other, why)| shared.turns.set_answer(other, Err(why)))))
         });
-        let (at, gave_way) = pushed.map_err(|(_, rejected): (u32, Rejected)| rejected)?;
-        gave_way.into_iter().for_each(Waker::wake);
-        self.look_from(at, now, None)
+        let (at, evicted) = pushed.map_err(|(_, rejected): (u32, Rejected)| rejected)?;
+        if let Some(waker) = evicted {
+            waker.wake();
+        }
+        self.poll_waiter(at, now, None)
     }
 
     fn look(&self, ticket: u64, now: Time, context: &mut Context<'_>) -> Result<Turn, Rejected> {
         // Clone and drop wakers outside the lock, because they run user code.
-        self.look_from(ticket as u32, now, Some(context.waker().clone()))
+        self.poll_waiter(ticket as u32, now, Some(context.waker().clone()))
     }
 
     fn step_out(&self, ticket: u64, now: Time) {

@@ -112,7 +112,9 @@ impl Replay {
     pub fn start(&self) -> (ReplayBody, Upload) {
         let progress = Arc::<Mutex<Progress>>::default();
         let mut uploads = lock(&self.0.uploads);
-        uploads.iter().for_each(|earlier| abort_if(earlier, true));
+        for earlier in uploads.iter() {
+            abort_if(earlier, true);
+        }
         uploads.push(progress.clone());
         let upload = Upload(progress.clone());
         let source = self.0.source.clone();
@@ -214,7 +216,9 @@ fn abort_if(progress: &Mutex<Progress>, is_answered: bool) {
         progress.is_aborted = true;
         let waker = progress.waker.take();
         drop(progress);
-        waker.into_iter().for_each(Waker::wake);
+        if let Some(waker) = waker {
+            waker.wake();
+        }
     }
 }
 
@@ -224,7 +228,8 @@ impl Source {
         number: usize,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
-        let Some(index) = number.checked_sub(self.discarded).filter(|_| !self.has_failed) else {
+        let index = if self.has_failed { None } else { number.checked_sub(self.discarded) };
+        let Some(index) = index else {
             return Poll::Ready(Some(Err(NotReplayable.into())));
         };
         if let Some(frame) = self.frames.get(index) {
@@ -277,7 +282,9 @@ impl ReplayBody {
 
     fn wake_others(&self) {
         let waiting = mem::take(&mut lock(&self.source).waiting);
-        waiting.into_iter().for_each(Waker::wake);
+        for waker in waiting {
+            waker.wake();
+        }
     }
 }
 

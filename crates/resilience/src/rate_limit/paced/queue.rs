@@ -43,7 +43,7 @@ impl PacedQueue {
         let due = self.slots.partition_point(|slot| slot.due <= now);
         for _ in self.slots.drain(..due) {
             let waiter = self.order.first().and_then(|entry| self.waiters.remove(&mut self.order, entry));
-            woken.extend(waiter.and_then(|waiter| self.turns.tell(waiter, Ok(()))));
+            woken.extend(waiter.and_then(|waiter| self.turns.set_answer(waiter, Ok(()))));
         }
         if due > 0 {
             self.wake_first(woken);
@@ -62,7 +62,7 @@ impl PacedQueue {
         waker: &mut Option<Waker>,
         woken: &mut Vec<Waker>,
     ) -> (Option<Time>, Option<Waker>) {
-        let old = self.turns.rouse(waiter);
+        let old = self.turns.take_waker(waiter);
         self.admit(now, woken);
         if self.turns.answer(waiter).is_some() {
             self.turns.end(waiter);
@@ -70,7 +70,7 @@ impl PacedQueue {
         }
         let slot = if self.first() == Some(waiter) { self.slots.front() } else { self.slots.back() };
         if let Some(waker) = waker.take() {
-            self.turns.keep(waiter, waker);
+            self.turns.replace_waker(waiter, waker);
         }
         (slot.map(|slot| slot.due), old)
     }
@@ -105,6 +105,6 @@ impl PacedQueue {
     }
 
     fn wake_first(&mut self, woken: &mut Vec<Waker>) {
-        woken.extend(self.first().and_then(|first| self.turns.rouse(first)));
+        woken.extend(self.first().and_then(|first| self.turns.take_waker(first)));
     }
 }

@@ -153,8 +153,10 @@ impl Shared {
     fn release(&mut self, now: Time) -> Option<Waker> {
         loop {
             let woken = match self.throttle.poll(now)? {
-                Released::Run(at) => self.turns.tell(at, Ok(())),
-                Released::TooLate(at) => self.turns.tell(at, Err(Rejected::new(RejectedBy::TooLate, None))),
+                Released::Run(at) => self.turns.set_answer(at, Ok(())),
+                Released::TooLate(at) => {
+                    self.turns.set_answer(at, Err(Rejected::new(RejectedBy::TooLate, None)))
+                }
             };
             if woken.is_some() {
                 return woken;
@@ -176,7 +178,7 @@ impl Shared {
         } else if self.throttle.deadline().is_none_or(|due| due >= self.armed) {
             return None;
         }
-        self.turns.rouse(self.driver?)
+        self.turns.take_waker(self.driver?)
     }
 }
 
@@ -191,7 +193,7 @@ impl<C> SharedThrottle<C> {
             let answer = shared.turns.answer(at);
             let old = match (answer, waker) {
                 (Some(_), _) => shared.turns.end(at),
-                (None, Some(waker)) => shared.turns.keep(at, waker),
+                (None, Some(waker)) => shared.turns.replace_waker(at, waker),
                 (None, None) => None,
             };
             // An overdue timer holder may no longer be polled.

@@ -13,68 +13,70 @@ use crate::heap::Heap;
 use crate::sync::{Mutex, hold};
 
 /// Pending checks, in reusable slots.
-pub(super) struct Asking<Answer> {
-    places: Vec<Place<Answer>>,
+pub(super) struct RunningChecks<Answer> {
+    slots: Vec<Slot<Answer>>,
     free: Vec<u32>,
     deadlines: Heap<Time>,
     woken: Arc<Mutex<Woken>>,
 }
 
-struct Place<Answer> {
-    bell: Arc<Bell>,
-    open: Option<(HealthQuestion, Pin<Box<Answer>>)>,
+struct Slot<Answer> {
+    slot_waker: Arc<SlotWaker>,
+    check: Option<(HealthQuestion, Pin<Box<Answer>>)>,
 }
 
 /// The slots to poll and the driver's waker.
 #[derive(Default)]
 struct Woken {
-    places: Vec<u32>,
+    slots: Vec<u32>,
     driver: Option<Waker>,
 }
 
 /// The waker of one slot.
-struct Bell {
-    place: u32,
+struct SlotWaker {
+    slot: u32,
     /// Whether the slot is already queued for polling.
-    has_rung: AtomicBool,
+    is_woken: AtomicBool,
     woken: Arc<Mutex<Woken>>,
 }
 
-impl Wake for Bell {
+impl Wake for SlotWaker {
     fn wake(self: Arc<Self>) {
-        if self.has_rung.swap(true, Ordering::AcqRel) {
+        if self.is_woken.swap(true, Ordering::AcqRel) {
             return;
         }
         let driver = {
             let mut woken = hold(&self.woken);
-            woken.places.push(self.place);
+            woken.slots.push(self.slot);
             woken.driver.take()
         };
-        driver.into_iter().for_each(Waker::wake);
+        if let Some(driver) = driver {
+            driver.wake();
+        }
     }
 }
 
-impl<Answer: Future<Output = bool>> Asking<Answer> {
+impl<Answer: Future<Output = bool>> RunningChecks<Answer> {
     pub(super) fn new() -> Self {
-        Self { places: Vec::new(), free: Vec::new(), deadlines: Heap::new(), woken: Arc::default() }
+        Self { slots: Vec::new(), free: Vec::new(), deadlines: Heap::new(), woken: Arc::default() }
     }
 
-    /// Adds a check, to be polled by the next [`take`](Self::take).
-    pub(super) fn ask(&mut self, question: HealthQuestion, answer: Answer) {
+    /// Adds a check, to be polled by the next [`poll`](Self::poll).
+    pub(super) fn add(&mut self, question: HealthQuestion, answer: Answer) {
         let at = self.free.pop().unwrap_or_else(|| {
-            let place = self.places.len() as u32;
-            let bell = Bell { place, has_rung: AtomicBool::new(false), woken: self.woken.clone() };
-            self.places.push(Place { bell: Arc::new(bell), open: None });
-            place
+            let slot = self.slots.len() as u32;
+            let slot_waker = SlotWaker { slot, is_woken: AtomicBool::new(false), woken: self.woken.clone() };
+            self.slots.push(Slot { slot_waker: Arc::new(slot_waker), check: None });
+            slot
         });
-        let place = &mut self.places[at as usize];
-        place.open = Some((question, Box::pin(answer)));
+        let slot = &mut self.slots[at as usize];
+        slot.check = Some((question, Box::pin(answer)));
         self.deadlines.set(at, question.deadline);
-        place.bell.clone().wake();
+        slot.slot_waker.clone().wake();
     }
 
     /// Drops timed-out checks and reports completed ones.
-    pub(super) fn take(&mut self, now: Time, driver: &Waker, mut tell: impl FnMut(HealthQuestion, bool)) {
+    pub(super) fn poll(&mut self, now: Time, driver: &Waker, mut report: impl FnMut(HealthQuestion, bool)) {
         while let Some((_, late)) = self.deadlines.first().filter(|(deadline, _)| *deadline <= now) {
             self.close(late);
         }
@@ -82,16 +84,16 @@ impl<Answer: Future<Output = bool>> Asking<Answer> {
         let driver = driver.clone();
         let (woken, before) = {
             let mut woken = hold(&self.woken);
-            (std::mem::take(&mut woken.places), woken.driver.replace(driver))
+            (std::mem::take(&mut woken.slots), woken.driver.replace(driver))
         };
         drop(before);
         for at in woken {
-            let Place { bell, open } = &mut self.places[at as usize];
-            bell.has_rung.store(false, Ordering::Release);
-            let Some((question, answer)) = open else { continue };
-            let waker = Waker::from(bell.clone());
+            let Slot { slot_waker, check } = &mut self.slots[at as usize];
+            slot_waker.is_woken.store(false, Ordering::Release);
+            let Some((question, answer)) = check else { continue };
+            let waker = Waker::from(slot_waker.clone());
             if let Poll::Ready(good) = answer.as_mut().poll(&mut Context::from_waker(&waker)) {
-                tell(*question, good);
+                report(*question, good);
                 self.close(at);
             }
         }
@@ -99,7 +101,7 @@ impl<Answer: Future<Output = bool>> Asking<Answer> {
 
     fn close(&mut self, at: u32) {
         self.deadlines.remove(at);
-        self.places[at as usize].open = None;
+        self.slots[at as usize].check = None;
         self.free.push(at);
     }
 }
