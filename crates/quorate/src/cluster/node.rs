@@ -1,3 +1,5 @@
+//! The [`Cluster`] type: starting a node, and its handle. The sibling modules add its other methods.
+
 use std::fmt;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -156,22 +158,18 @@ impl Cluster {
         E: Into<BoxError>,
     {
         config.check_common()?;
-        for (field, is_unset) in
-            [("secret", config.secret.is_empty()), ("client_secret", config.client_secret.is_none())]
-        {
-            InvalidConfig::require(
-                is_unset,
-                field,
-                format_args!("set"),
-                "none, because your transport would not use it",
-            )?;
-        }
+        let require_unset = |field: &'static str, is_unset: bool| {
+            let allowed = "none, because your transport would not use it";
+            InvalidConfig::require(is_unset, field, format_args!("set"), allowed)
+        };
+        require_unset("secret", config.secret.is_empty())?;
+        require_unset("client_secret", config.client_secret.is_none())?;
         let directory = open(&config).await?;
         let cluster = config.cluster_id()?;
         let node = directory.node;
         let transport = connect(cluster, node).await.map_err(|error| Error::start("the transport", error))?;
         let local = transport.local();
-        if (local.cluster, local.node) != (cluster, node) {
+        if local.cluster != cluster || local.node != node {
             let text = format!(
                 "it is node {} of cluster {}, and must be node {node} of cluster {cluster}",
                 local.node, local.cluster
@@ -188,6 +186,7 @@ impl Cluster {
         Self::assemble(config, Resources { directory, transport }, None).await
     }
 
+    /// Binds the HTTP routes, if there are any, and starts the node's task.
     async fn assemble(
         config: Config,
         resources: Resources,
@@ -307,6 +306,7 @@ async fn open(config: &Config) -> Result<Directory, Error> {
     blocking(move || Directory::open(path, cluster, node)).await?.map_err(|error| Error::start(part, error))
 }
 
+/// Runs disk work off the runtime's threads.
 pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Error> {
