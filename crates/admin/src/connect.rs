@@ -11,9 +11,7 @@ use crate::arguments::Arguments;
 pub(crate) fn connect(arguments: &Arguments) -> Result<(Servers, ClientConfig), Failure> {
     let (transport, seed) = transport(arguments)?;
     let config = ClientConfig::default().with_group(arguments.group()).with_timeout(arguments.timeout);
-    // An unknown group is usually a mistake in the options. The short wait covers a node that is just starting it.
-    let servers = Servers::from_seed(transport, seed)?.with_unknown_group_wait(arguments.timeout / 5);
-    Ok((servers, config))
+    Ok((Servers::from_seed(transport, seed)?, config))
 }
 
 /// Names the option to correct if the servers do not have the group. Any other error stays as it is.

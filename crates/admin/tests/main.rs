@@ -119,7 +119,7 @@ async fn each_command_works_with_a_secret() {
     assert_eq!(json("safe-to-stop 3 --wait 1m --reserve 1m").await.1["safe"], true);
     let (status, answer, _) = run("safe-to-stop 2").await;
     assert!(status == 1 && answer.contains("node 3 is about to stop"), "{answer}");
-    let (status, _, errors) = run("members --service typo").await;
+    let (status, _, errors) = run("members --service typo --timeout 3s").await;
     assert!(status == 1 && errors.contains("no service `typo`; correct --service"), "{errors}");
     assert!(run("members --name other").await.2.contains("different cluster"));
 

@@ -250,7 +250,7 @@ impl Link {
             let pause = backoff.next_pause();
             // The last attempt needs time for an answer, or it would turn a known outcome into an unknown one.
             let is_out_of_time = Instant::now() + pause + start.elapsed() / 2 >= attempts.deadline;
-            if is_out_of_time || self.has_waited_for_group(&failure, attempts) {
+            if is_out_of_time {
                 return Err(self.give_up(failure, attempts));
             }
             if start.elapsed() >= attempt_timeout {
@@ -285,14 +285,6 @@ impl Link {
     /// it is waiting for servers that restart.
     fn is_unknown_group(&self, last: &Failure, attempts: &Attempts) -> bool {
         last.code == Code::NoSuchGroup && !attempts.met_starting_server && !self.was_served.load(Relaxed)
-    }
-
-    /// Whether a call has used up the [shorter time](Servers::with_unknown_group_wait) that it has for an unknown group.
-    fn has_waited_for_group(&self, last: &Failure, attempts: &Attempts) -> bool {
-        let Route::Remote(servers) = &self.route else { return false };
-        let Some(wait) = servers.unknown_group_wait() else { return false };
-        let remaining = attempts.deadline.saturating_duration_since(Instant::now());
-        self.is_unknown_group(last, attempts) && self.config.timeout.saturating_sub(remaining) >= wait
     }
 
     async fn attempt(

@@ -31,8 +31,6 @@ pub struct Servers {
     state: Mutex<State>,
     pin: ClusterPin,
     has_failed: Notify,
-    /// How long a call tries servers that serve only other groups, if that is less than its timeout.
-    unknown_group_wait: Option<Duration>,
 }
 
 type Searching = Shared<BoxFuture<'static, Found>>;
@@ -106,7 +104,6 @@ impl Servers {
             transport,
             seeds,
             listed: Vec::new(),
-            unknown_group_wait: None,
             pin: ClusterPin::default(),
             has_failed: Notify::new(),
             state: Mutex::default(),
@@ -139,23 +136,11 @@ impl Servers {
         Ok(Self {
             transport,
             seeds: Vec::new(),
-            unknown_group_wait: None,
             listed,
             pin: ClusterPin::default(),
             has_failed: Notify::new(),
             state: Mutex::default(),
         })
-    }
-
-    /// For `quorate-admin` only. Ends a call after `wait` if the servers have only said that they serve other groups.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_unknown_group_wait(self, wait: Duration) -> Self {
-        Self { unknown_group_wait: Some(wait), ..self }
-    }
-
-    pub(super) fn unknown_group_wait(&self) -> Option<Duration> {
-        self.unknown_group_wait
     }
 
     /// The transport on which to call them.

@@ -1,6 +1,6 @@
 //! The path at which release 0.1.3 has `quorate-core`'s config macro.
 
-/// Superseded by `quorate_core::serde_config!`.
+/// Forwards to `quorate_core::serde_config!`.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! serde_config {
