@@ -141,7 +141,8 @@ impl Coordinator {
             }
             self.timers.insert((wake, pending.number));
         }
-        self.operations.insert(pending.number, Some(pending));
+        let replaced = self.operations.insert(pending.number, Some(pending));
+        debug_assert!(replaced.flatten().is_none(), "an operation is put back only while it is new or taken");
     }
 
     /// Forgets an operation that was taken out.
@@ -398,6 +399,7 @@ impl Coordinator {
                 cx.outbox.push(Output::Reply { id, result });
             }
             Origin::Background(task) => {
+                debug_assert!(self.background > 0, "each background operation finishes once");
                 self.background = self.background.saturating_sub(1);
                 if task == Background::Rebuild && result.is_err() {
                     self.effects.push_back(Effect::RebuildFailed(pending.key.clone()));

@@ -363,6 +363,7 @@ impl Replica {
         {
             return cx.outbox.defer(batch, Deferred::Answer { to, call, answer });
         }
+        debug_assert!(self.waiting > 0, "each admitted request is answered once");
         self.waiting = self.waiting.saturating_sub(1);
         cx.reply(to, call, answer);
     }

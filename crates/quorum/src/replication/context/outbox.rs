@@ -167,6 +167,7 @@ impl Outbox {
     }
 
     pub(crate) fn defer(&mut self, sequence: u64, action: Deferred) {
+        debug_assert!(sequence <= self.sealed + 1, "an action waits only for a batch that exists");
         // New actions mostly belong at the end.
         let at = self.deferred.iter().rposition(|(other, _)| *other <= sequence).map_or(0, |at| at + 1);
         self.deferred.insert(at, (sequence, action));

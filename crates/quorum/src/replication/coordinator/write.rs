@@ -134,6 +134,10 @@ impl Coordinator {
 
     /// Finishes a write that has met its level.
     pub(super) fn written(&mut self, cx: &mut Ctx, mut pending: Box<Pending>) {
+        debug_assert!(
+            pending.sloppy.is_some() || pending.round.tally.is_met(),
+            "a strict write needs its level"
+        );
         if let Err(error) = pending.check_applier(cx) {
             return self.finish(cx, pending, Err(error));
         }
