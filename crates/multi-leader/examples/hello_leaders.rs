@@ -14,8 +14,8 @@ use quorate_transport::{ClusterId, NodeId};
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let network = MemoryNetwork::new(ClusterId::new(1));
     let join = |node| Arc::new(network.join(NodeId::new(node)));
-    let vienna = Site::start(join(1), MemoryStorage::drawn()?, Config::new(1).link(2)).await?;
-    let lima = Site::start(join(2), MemoryStorage::drawn()?, Config::new(2).link(1)).await?;
+    let vienna = Site::start(join(1), MemoryStorage::random()?, Config::new(1).link(2)).await?;
+    let lima = Site::start(join(2), MemoryStorage::random()?, Config::new(2).link(1)).await?;
 
     network.cut(NodeId::new(1), NodeId::new(2));
     vienna.put("motto", "so many cakes").await?;

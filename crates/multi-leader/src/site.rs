@@ -41,7 +41,7 @@ pub const MULTI_LEADER_PROTOCOL: ProtocolId = ProtocolId::new(0x0022);
 /// # let network = quorate_transport::MemoryNetwork::new(quorate_core::ClusterId::new(1));
 /// # let transport = std::sync::Arc::new(network.join(quorate_core::NodeId::new(1)));
 /// let config = Config::new(1).conflicts(Conflicts::Keep);
-/// let site = Site::start(transport, MemoryStorage::drawn()?, config).await?;
+/// let site = Site::start(transport, MemoryStorage::random()?, config).await?;
 /// let seen = site.read("cart").await?;
 /// site.put("cart", "book").await?;
 /// site.put_over("cart", "pen", &seen).await?; // `seen` predates the book, so both remain.

@@ -15,8 +15,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let join = |node| Arc::new(network.join(NodeId::new(node)));
     // Use `founded_by` on the first start only: after a disk loss it would create a second log.
     let config = |node: u64| Config::new(node, [1, 2]).founded_by(1);
-    let leader = Replica::start(join(1), MemoryStorage::drawn()?, config(1)).await?;
-    let replica = Replica::start(join(2), MemoryStorage::drawn()?, config(2)).await?;
+    let leader = Replica::start(join(1), MemoryStorage::random()?, config(1)).await?;
+    let replica = Replica::start(join(2), MemoryStorage::random()?, config(2)).await?;
 
     let written = leader.put("greeting", "hello").await?;
     println!("follower read: {:?}", replica.fresh(Freshness::after(written)).get("greeting").await?);

@@ -40,7 +40,7 @@ pub const SINGLE_LEADER_PROTOCOL: ProtocolId = ProtocolId::new(0x0021);
 /// # let network = quorate_transport::MemoryNetwork::new(quorate_core::ClusterId::new(1));
 /// # let transport = std::sync::Arc::new(network.join(quorate_core::NodeId::new(1)));
 /// let config = Config::new(1, [1]).founded_by(1); // First start only.
-/// let leader = Replica::start(transport, MemoryStorage::drawn()?, config).await?;
+/// let leader = Replica::start(transport, MemoryStorage::random()?, config).await?;
 /// leader.put("draft", "text").await?;
 /// leader.write(vec![Change::delete("draft"), Change::put("post", "text")]).await?;
 /// let (values, _position) = leader.read(["draft", "post"]).await?;

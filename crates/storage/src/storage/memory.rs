@@ -54,11 +54,13 @@ impl MemoryStorage {
         Ok(Self::new(StoreId::new(u128::from_le_bytes(id))))
     }
 
-    /// The earlier name of [`random`](Self::random).
+    /// Creates empty storage with a random [`StoreId`].
+    ///
+    /// Superseded by [`random`](Self::random), which does the same.
     ///
     /// # Errors
     ///
-    /// As for that function.
+    /// As for [`random`](Self::random).
     #[cfg(feature = "driver")]
     #[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
     pub fn drawn() -> Result<Self, StorageError> {
