@@ -23,7 +23,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("{:?}", events.next().await);
     network.isolate(two);
     println!("{:?}", events.next().await);
-    network.mend(one, two);
+    network.heal(one, two);
     println!("{:?}", events.next().await);
     println!("{:?}", watcher.quality(two));
     Ok(())

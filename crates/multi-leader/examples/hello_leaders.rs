@@ -20,7 +20,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     network.cut(NodeId::new(1), NodeId::new(2));
     vienna.put("motto", "so many cakes").await?;
     lima.put("motto", "so many potatoes").await?;
-    network.mend(NodeId::new(1), NodeId::new(2));
+    network.heal(NodeId::new(1), NodeId::new(2));
 
     // The later write wins at both sites.
     while vienna.get("motto").await? != lima.get("motto").await? {

@@ -21,7 +21,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     network.isolate(nodes[2]); // Nodes 1 and 2 form a quorum. Neither writer has seen the other's item.
     stores[0].causal(carts)?.put("alice", "a book", &Context::default()).await?;
     stores[1].causal(carts)?.put("alice", "a pen", &Context::default()).await?;
-    network.mend_all();
+    network.heal_all();
     network.isolate(nodes[0]); // Nodes 2 and 3 form an overlapping quorum, which returns both siblings.
     println!("{:?}", stores[2].causal(carts)?.get("alice").await?.values);
     Ok(())

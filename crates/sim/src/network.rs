@@ -127,11 +127,18 @@ impl Network {
     }
 
     /// Heals the partition, slowdown and clog with ID `number`.
-    pub fn mend(&mut self, number: u64) {
+    pub fn heal_fault(&mut self, number: u64) {
         self.partitions.remove(&number);
         self.slow.remove(&number);
         self.clogs.remove(&number);
         self.recount();
+    }
+
+    /// Heals the link fault with this ID.
+    ///
+    /// Superseded by [`heal_fault`](Self::heal_fault).
+    pub fn mend(&mut self, number: u64) {
+        self.heal_fault(number);
     }
 
     /// Heals all partitions, slowdowns and clogs. Messages in flight keep their arrival times.

@@ -163,7 +163,7 @@ impl Injection<'_> {
         let cut =
             self.cluster.cut(Partition { kind: PartitionKind::Partial, cuts: links.flatten().collect() });
         sleep(lasting).await;
-        self.cluster.mend(cut);
+        self.cluster.heal_fault(cut);
         self.note_recovery(side, format!("the link fault at {names} ends"));
     }
 

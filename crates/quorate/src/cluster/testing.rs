@@ -216,7 +216,7 @@ impl<A: 'static> TestCluster<A> {
 
     /// Ends all isolation.
     pub fn heal(&self) {
-        self.network.mend_all();
+        self.network.heal_all();
     }
 
     /// Stops all nodes, and then deletes their directories. Dropping the cluster does the same without waiting for the nodes.

@@ -215,18 +215,25 @@ impl<P: Program> Cluster<P> {
         self.start_all().await
     }
 
-    /// Partitions the network until [`mend`](Self::mend) or [`heal`](Self::heal). Returns the fault's ID.
+    /// Partitions the network until [`heal_fault`](Self::heal_fault) or [`heal`](Self::heal). Returns the fault's ID.
     #[doc(alias = "partition")]
     pub fn cut(&self, links: Partition) -> u64 {
         self.add_link_fault(LinkFault::Cut(links))
     }
 
     /// Heals the link fault with this ID.
-    pub fn mend(&self, number: u64) {
+    pub fn heal_fault(&self, number: u64) {
         self.event(StepKind::Network, number);
         self.0.trace.record(|| What::Mended { number });
-        self.0.links.borrow_mut().mend(number);
+        self.0.links.borrow_mut().heal_fault(number);
         self.refresh();
+    }
+
+    /// Heals the link fault with this ID.
+    ///
+    /// Superseded by [`heal_fault`](Self::heal_fault).
+    pub fn mend(&self, number: u64) {
+        self.heal_fault(number);
     }
 
     /// Crashes a node and disconnects it immediately. Does nothing if it is not running.

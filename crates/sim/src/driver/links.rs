@@ -26,7 +26,7 @@ impl Links {
         self.faults.insert(number, fault);
     }
 
-    pub(super) fn mend(&mut self, number: u64) {
+    pub(super) fn heal_fault(&mut self, number: u64) {
         self.faults.remove(&number);
     }
 

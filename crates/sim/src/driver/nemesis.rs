@@ -92,7 +92,7 @@ fn turn<P: Program>(cluster: &Cluster<P>) -> Result<(), Violation> {
         let Some(event) = nemesis.borrow_mut().due(now) else { break };
         match event {
             Scheduled::Recurring(kind) => inject(cluster, now, kind),
-            Scheduled::Heal(number) => cluster.mend(number),
+            Scheduled::Heal(number) => cluster.heal_fault(number),
             Scheduled::Restart(node, _) => cluster.start_in_background(node),
             Scheduled::LeaderCrash(strike, node) => {
                 let downtime = nemesis.borrow().scheduler.leader_downtime(|seed| strike.timing_rng(seed));

@@ -9,7 +9,7 @@ use crate::partition::Partition;
 use crate::trace::What;
 
 impl<N: Node> World<N> {
-    /// Partitions the network until [`mend`](World::mend) or [`heal`](World::heal). Returns the fault's ID.
+    /// Partitions the network until [`heal_fault`](World::heal_fault) or [`heal`](World::heal). Returns the fault's ID.
     #[doc(alias = "partition")]
     pub fn cut(&mut self, links: Partition) -> u64 {
         let number = self.link_fault("cut", &links, 0);
@@ -17,8 +17,8 @@ impl<N: Node> World<N> {
         number
     }
 
-    /// Multiplies the latency of `links` by `factor` until [`mend`](World::mend) or [`heal`](World::heal). Returns the
-    /// fault's ID.
+    /// Multiplies the latency of `links` by `factor` until [`heal_fault`](World::heal_fault) or [`heal`](World::heal).
+    /// Returns the fault's ID.
     pub fn slow(&mut self, links: Partition, factor: u32) -> u64 {
         let number = self.link_fault("slow", &links, u64::from(factor));
         self.network.slow(number, links, factor);
@@ -35,12 +35,19 @@ impl<N: Node> World<N> {
     }
 
     /// Heals the link fault with this ID. Does nothing if it is already healed.
-    pub fn mend(&mut self, number: u64) {
+    pub fn heal_fault(&mut self, number: u64) {
         if self.network.has(number) {
             self.trace.event(self.now, StepKind::Network.code(), number);
             self.trace.record(|| What::Mended { number: number & !OWN });
-            self.network.mend(number);
+            self.network.heal_fault(number);
         }
+    }
+
+    /// Heals the link fault with this ID.
+    ///
+    /// Superseded by [`heal_fault`](Self::heal_fault).
+    pub fn mend(&mut self, number: u64) {
+        self.heal_fault(number);
     }
 
     /// Traces a link fault and gives it an ID in the world's reserved range.

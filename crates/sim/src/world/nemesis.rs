@@ -168,7 +168,7 @@ impl<N: Node> World<N> {
                 if is_same { self.start(node) } else { Ok(()) }
             }
             Scheduled::Heal(number) => {
-                self.mend(number);
+                self.heal_fault(number);
                 Ok(())
             }
             Scheduled::LeaderCrash(strike, node) => {

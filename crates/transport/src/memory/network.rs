@@ -58,7 +58,7 @@ impl Default for MemoryConfig {
 ///
 /// network.cut(a, b);
 /// assert!(matches!(sender.try_send(b, ping.clone()), Err(SendError::Disconnected(_))));
-/// network.mend(a, b);
+/// network.heal(a, b);
 /// sender.try_send(b, ping)?;
 /// # Ok(()) }
 /// ```
@@ -102,7 +102,7 @@ impl MemoryNetwork {
     /// async fn without_node_3(network: &MemoryNetwork, test: impl Future<Output = ()>) {
     ///     network.isolate(NodeId::new(3));
     ///     test.await;
-    ///     network.mend_all();
+    ///     network.heal_all();
     /// }
     /// ```
     pub fn isolate(&self, node: NodeId) {
@@ -115,11 +115,6 @@ impl MemoryNetwork {
 
     /// Heals all partitions.
     pub fn heal_all(&self) {
-        self.mend_all();
-    }
-
-    /// The earlier name of [`heal_all`](Self::heal_all).
-    pub fn mend_all(&self) {
         let mut net = self.0.lock();
         for (from, to) in std::mem::take(&mut net.cuts) {
             net.emit_up(from, to);
@@ -148,8 +143,7 @@ impl MemoryNetwork {
     }
 
     /// Heals the partition between two nodes.
-    #[doc(alias = "heal")]
-    pub fn mend(&self, a: NodeId, b: NodeId) {
+    pub fn heal(&self, a: NodeId, b: NodeId) {
         let mut net = self.0.lock();
         for (from, to) in [(a, b), (b, a)] {
             if net.cuts.remove(&(from, to)) {
@@ -206,6 +200,20 @@ impl MemoryNetwork {
     pub fn set_seed(&self, seed: &str, addresses: impl IntoIterator<Item = impl ToString>) {
         let addresses = addresses.into_iter().map(|address| address.to_string()).collect();
         self.0.lock().seeds.insert(seed.to_owned(), addresses);
+    }
+
+    /// Heals the partition between two nodes.
+    ///
+    /// Superseded by [`heal`](Self::heal).
+    pub fn mend(&self, a: NodeId, b: NodeId) {
+        self.heal(a, b);
+    }
+
+    /// Heals all partitions.
+    ///
+    /// Superseded by [`heal_all`](Self::heal_all).
+    pub fn mend_all(&self) {
+        self.heal_all();
     }
 }
 
