@@ -4,7 +4,6 @@ use std::fmt;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures_util::future::select_ok;
 use quorate_core::{Checkable, ClusterId, InvalidConfig, NodeId};
 use quorate_driver::handle::{
     Events, Handle, Observer, Publisher, Replicated, Stop, Task, Unhealthy, UnsafeToStop, Watch,
@@ -147,8 +146,6 @@ impl Cluster {
     /// # Errors
     ///
     /// As for `start`. Also if `connect` fails, if its transport has other IDs, or if it lacks `dial` and the node has no data.
-    /// On a channel that routes by node ID, an empty node without [`Config::node`] fails unless a node of the seed answers, or
-    /// [`Config::may_bootstrap`] is off.
     pub async fn start_with<F, E>(
         config: Config,
         connect: impl FnOnce(ClusterId, NodeId) -> F,
@@ -180,7 +177,7 @@ impl Cluster {
         if !directory.has_data().map_err(|error| Error::start("the directory", error))? {
             require_dial(&*transport).map_err(|error| Error::start("the transport", error))?;
             if config.node.is_none() && config.may_bootstrap {
-                check_generated_id(&*transport, &config.seed).await?;
+                warn_of_unlisted_id(&*transport, &config.seed);
             }
         }
         Self::assemble(config, Resources { directory, transport }, None).await
@@ -272,30 +269,18 @@ impl Cluster {
     }
 }
 
-/// Refuses an empty node whose only address is its generated ID, unless it finds a cluster to join. The seed cannot list
-/// such a node, so it would wait for ever.
-async fn check_generated_id(transport: &dyn Transport, seed: &str) -> Result<(), Error> {
-    let names = Seed::new(seed, 1).addresses;
+/// Warns if an empty node's only address is its generated ID. The seed cannot list that address, so the node can join a
+/// cluster but cannot form one. It is not refused, because that cluster may start later.
+fn warn_of_unlisted_id(transport: &dyn Transport, seed: &str) {
     // This is the documented address of a `ChannelTransport` that routes by node ID.
     let own_address = format!("channel:{}", transport.local().node);
-    if transport.advertised_address().as_ref() != Some(&own_address) || names.contains(&own_address) {
-        return Ok(());
+    let routes_by_id = transport.advertised_address().as_ref() == Some(&own_address);
+    if routes_by_id && !Seed::new(seed, 1).addresses.contains(&own_address) {
+        tracing::warn!(
+            "the seed {seed:?} does not list {own_address}, so this node can only join an existing cluster; to form \
+             one, use `ChannelTransport::start_at`, or set `node` on each node and list `channel:ID` for each"
+        );
     }
-    for name in &names {
-        // A name that a wrapper resolves may gain this node's address later.
-        if !transport.resolve_seed(name).await.is_ok_and(|addresses| addresses == [name.as_str()]) {
-            return Ok(());
-        }
-    }
-    if !names.is_empty() && select_ok(names.iter().map(|name| transport.dial(name))).await.is_ok() {
-        return Ok(());
-    }
-    let text = format!(
-        "its channel routes by node ID, but this node's ID is generated, and no node of the seed {seed:?} has \
-         answered; set `node` on each node and list `channel:ID` for each, or use `ChannelTransport::start_at`; to \
-         wait for an existing cluster instead, turn `may_bootstrap` off"
-    );
-    Err(Error::start("the transport", text))
 }
 
 async fn open(config: &Config) -> Result<Directory, Error> {

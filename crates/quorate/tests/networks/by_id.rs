@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::path::Path;
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate::cluster::{Cluster, Config, Error, Handle};
@@ -44,26 +45,13 @@ async fn it_carries_raft_with_the_default_settings() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_generated_id_is_refused_if_there_is_no_cluster_to_join() {
+async fn a_generated_id_joins_nodes_with_fixed_ids_that_start_later() {
     let network = Network::new(Kind::SlowSends);
     let directory = tempfile::tempdir().unwrap();
-    for seed in [SEED, "db1,db2,db3"] {
-        let mut config = config(directory.path(), None);
-        config.seed = seed.to_owned();
-        let error = soon(start(&network, config)).await.unwrap_err().to_string();
-        assert!(error.contains("set `node`") && error.contains("start_at"), "{error}");
-    }
-
-    let mut spare = config(directory.path(), None);
-    spare.may_bootstrap = false;
-    start(&network, spare).await.unwrap().shutdown().await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_generated_id_joins_nodes_with_fixed_ids() {
-    let network = Network::new(Kind::SlowSends);
-    let directory = tempfile::tempdir().unwrap();
-    let serve = async |node| {
+    let serve = async |node: Option<u64>| {
+        if node.is_some() {
+            tokio::time::sleep(Duration::from_secs(10)).await;
+        }
         let cluster = start(&network, config(directory.path(), node)).await.unwrap();
         let kv = cluster.kv("kv").await.unwrap();
         cluster.ready().await.unwrap();
