@@ -34,10 +34,10 @@ use crate::types::wire;
 
 /// What the search shares with the transport's callbacks.
 #[derive(Clone, Default)]
-struct Board(Arc<Mutex<Notes>>);
+struct SharedState(Arc<Mutex<SearchState>>);
 
 #[derive(Default)]
-struct Notes {
+struct SearchState {
     own: Introduction,
     /// Nodes that have contacted this one, and may have a running store. The seed may not list them.
     running: BTreeSet<NodeId>,
@@ -51,7 +51,7 @@ struct Search<'a> {
     protocol: ProtocolId,
     seed: &'a Seed,
     replicas: u8,
-    board: Board,
+    state: SharedState,
 }
 
 /// Returns the view with which the node starts, and whether it is among those that bootstrap it.
@@ -62,12 +62,12 @@ pub(super) async fn find_cluster(
     Member { node, host, zone }: Member,
     replicas: u8,
 ) -> Result<Found, StartError> {
-    let board = Board::default();
+    let state = SharedState::default();
     let (found, mut answers) = mpsc::channel(1);
     let address = own_address(&**transport).0.remove(&node).unwrap_or_default().1;
-    board.lock().own = Introduction { size: seed.size as u8, host, zone, address, ..Introduction::default() };
-    let listening = board.clone();
-    let answering = board.clone();
+    state.lock().own = Introduction { size: seed.size as u8, host, zone, address, ..Introduction::default() };
+    let listening = state.clone();
+    let answering = state.clone();
     let on_message = move |from: NodeIdentity, message: Incoming| {
         match compat::decode(wire::decode(message.body)?)?.payload {
             Payload::Control(control) => match *control {
@@ -102,11 +102,11 @@ pub(super) async fn find_cluster(
     };
     let registered = Network::serve(Arc::clone(transport), protocol, on_message, on_call);
     let _network = registered.map_err(|error| StartError::Transport(error.to_string()))?;
-    let search = Search { transport: &**transport, protocol, seed, replicas, board };
+    let search = Search { transport: &**transport, protocol, seed, replicas, state };
     match timeout(seed.timeout, select(pin!(answers.recv()), pin!(search.form(node)))).await {
         Ok(Either::Left((Some(found), _)) | Either::Right((found, _))) => Ok(found),
         Ok(Either::Left((None, _))) => Err(StartError::Transport("the transport has shut down".to_owned())),
-        Err(_) => Err(StartError::Formation(match search.board.lock().obstacle.take() {
+        Err(_) => Err(StartError::Formation(match search.state.lock().obstacle.take() {
             Some(obstacle) => describe(obstacle, seed),
             None => "no search has ended; check the name and the addresses".to_owned(),
         })),
@@ -152,7 +152,7 @@ impl Search<'_> {
                 _ if is_listening => {}
                 Ok(found) => return found,
                 Err(obstacle)
-                    if self.board.lock().obstacle.replace(obstacle.clone()).as_ref() == Some(&obstacle) => {}
+                    if self.state.lock().obstacle.replace(obstacle.clone()).as_ref() == Some(&obstacle) => {}
                 Err(obstacle) => {
                     let reason = describe(obstacle, self.seed);
                     tracing::warn!(target: LOG_TARGET, %node, "waiting to join or form a cluster: {reason}");
@@ -163,11 +163,14 @@ impl Search<'_> {
     }
 
     fn ask_running_stores(&self) {
-        let running = std::mem::take(&mut self.board.lock().running);
+        let running = std::mem::take(&mut self.state.lock().running);
         for peer in running {
-            let address = self.board.lock().addresses.remove(&peer);
-            if let Some(address) = address.filter(|_| !self.transport.has_peer_address(peer)) {
-                let _ = self.transport.set_peer_address(peer, &address);
+            let address = self.state.lock().addresses.remove(&peer);
+            match address {
+                Some(address) if !self.transport.has_peer_address(peer) => {
+                    let _ = self.transport.set_peer_address(peer, &address);
+                }
+                _ => {}
             }
             ask_for_view(self.transport, self.protocol, peer);
         }
@@ -184,7 +187,7 @@ impl Search<'_> {
 
     /// Sets the view that this process shows, and returns it once all have shown it.
     fn conclude(&self, node: NodeId, findings: &Findings<Introduction>) -> Result<Found, Obstacle> {
-        let own = &mut self.board.lock().own;
+        let own = &mut self.state.lock().own;
         // A transport that listens on all interfaces advertises no address.
         if let Some(address) =
             findings.own_address().filter(|it| own.address.is_empty() && it.len() <= Addresses::BYTES_MAX)
@@ -210,8 +213,8 @@ impl Search<'_> {
     }
 }
 
-impl Board {
-    fn lock(&self) -> MutexGuard<'_, Notes> {
+impl SharedState {
+    fn lock(&self) -> MutexGuard<'_, SearchState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -228,9 +231,9 @@ impl Board {
     }
 
     fn ask_later(&self, node: NodeId) {
-        let mut notes = self.lock();
-        if notes.running.len() < View::MEMBERS_MAX {
-            notes.running.insert(node);
+        let mut state = self.lock();
+        if state.running.len() < View::MEMBERS_MAX {
+            state.running.insert(node);
         }
     }
 }

@@ -86,7 +86,10 @@ async fn discover(
 ) -> Result<Found, StartError> {
     let (found, mut answers) = mpsc::channel(1);
     let registered = Network::receive(Arc::clone(transport), protocol, move |_, message| {
-        decode_found(message.body).map(|answer| _ = answer.map(|answer| found.try_send(answer)))
+        if let Some(answer) = decode_found(message.body)? {
+            let _ = found.try_send(answer);
+        }
+        Ok::<_, WireError>(())
     });
     let _network = registered.map_err(|error| StartError::Transport(error.to_string()))?;
     let (failed, mut failures) = mpsc::channel(seeds.len());
@@ -94,7 +97,7 @@ async fn discover(
     for seed in seeds {
         asking.spawn(ask(Arc::clone(transport), protocol, seed.clone(), failed.clone()));
     }
-    timeout(PATIENCE, answers.recv()).await.ok().flatten().ok_or_else(|| {
+    timeout(DISCOVERY_TIMEOUT, answers.recv()).await.ok().flatten().ok_or_else(|| {
         let mut reasons: BTreeMap<_, _> =
             seeds.iter().map(|seed| (seed.clone(), SILENT.to_owned())).collect();
         reasons.extend(std::iter::from_fn(|| failures.try_recv().ok()));
@@ -113,7 +116,9 @@ async fn ask(
     let mut failed = Some(failed);
     loop {
         if let Err(error) = seek(&*transport, protocol, &seed).await {
-            failed.take().map(|failed| failed.try_send((seed.clone(), error.to_string())));
+            if let Some(failed) = failed.take() {
+                let _ = failed.try_send((seed.clone(), error.to_string()));
+            }
         }
         sleep(RETRY).await;
         // A name may lead to another node that is still joining.
@@ -212,6 +217,6 @@ impl AddressBook {
 }
 
 const SILENT: &str = "no store answered; it may be this node, or run an older release or another protocol ID";
-const PATIENCE: Duration = Duration::from_secs(30);
+const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY: Duration = Duration::from_millis(250);
 const RETRY_MAX: Duration = Duration::from_secs(4);

@@ -50,11 +50,11 @@ impl Coordinator {
         let sent: Vec<usize> = (0..entries.len()).filter(|at| entries[*at].state == State::Sent).collect();
         // This node's own requests have no write ID, so no second replica is asked while one is pending.
         let is_own = sent.iter().any(|at| entries[*at].node == cx.config.node);
-        let is_second_resend = std::mem::replace(&mut pending.round.has_resent, true);
+        let has_retried = std::mem::replace(&mut pending.round.has_resent, true);
         if is_own {
             return;
         }
-        if is_second_resend {
+        if has_retried {
             if let Some(next) = pending.round.next_unsent() {
                 self.ask_another_for_dot(cx, pending, next);
             }

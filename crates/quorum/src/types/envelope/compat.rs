@@ -171,9 +171,12 @@ fn read_hello(reader: &mut Reader) -> Result<Hello, WireError> {
         },
         addresses: if reader.is_empty() { Addresses::default() } else { Addresses::decode(reader)? },
     };
-    if let Some(provenance) = hello.version.provenance().filter(|_| !reader.is_empty()) {
-        hello.version = Version::V4(provenance);
-        reader.u8()?;
+    match hello.version.provenance() {
+        Some(provenance) if !reader.is_empty() => {
+            hello.version = Version::V4(provenance);
+            reader.u8()?;
+        }
+        _ => {}
     }
     if hello.keyspaces.iter().any(|entry| matches!(entry.kind, Kind::Crdt(_))) {
         return Err(WireError::Field("manner"));

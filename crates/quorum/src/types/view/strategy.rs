@@ -1,3 +1,5 @@
+//! Replica placement: the strategies that give each key its preference list.
+
 use std::cmp::Reverse;
 
 use quorate_core::internal::splitmix;
@@ -93,7 +95,9 @@ where
             [(_, only)] => Some(only),
             both => both.iter().find(|(known, _)| known == members).map(|(_, placement)| placement),
         };
-        placement.into_iter().for_each(|placement| placement.owners_into(&key.bytes, count, owners));
+        if let Some(placement) = placement {
+            placement.owners_into(&key.bytes, count, owners);
+        }
     }
 
     fn prepare(&mut self, members: &[Member], next: Option<&[Member]>) {

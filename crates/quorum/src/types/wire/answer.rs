@@ -1,3 +1,5 @@
+//! The encoding of a replica's answer.
+
 use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};

@@ -1,3 +1,5 @@
+//! The encoding of a coordinator's request to a replica.
+
 use bytes::{BufMut, BytesMut};
 use quorate_causality::VersionVector;
 use quorate_core::{NodeId, StoreId};
@@ -52,7 +54,7 @@ pub(super) struct Fields {
 enum Head {
     Plain(Ask),
     Write,
-    Mint(bool, VersionVector, Vec<u64>, Dependencies),
+    Mint { is_doubled: bool, context: VersionVector, writes: Vec<u64>, dependencies: Dependencies },
     Accept(Option<Ordinal>),
     Hint(NodeId),
 }
@@ -67,10 +69,10 @@ impl Fields {
             4 => (Head::Write, Some(reader.length()?)),
             5 => {
                 let is_doubled = reader.flag("doubled")?;
-                let vector = read_vector(reader)?;
+                let context = read_vector(reader)?;
                 let writes = read_writes(reader)?;
-                let head = Head::Mint(is_doubled, vector, writes, Dependencies::read_from(reader)?);
-                (head, reader.optional_length()?)
+                let dependencies = Dependencies::read_from(reader)?;
+                (Head::Mint { is_doubled, context, writes, dependencies }, reader.optional_length()?)
             }
             6 => return plain(Ask::Prepare { ballot: Ordinal::decode(reader)? }),
             7 => {
@@ -90,7 +92,7 @@ impl Fields {
         Ok(match self.ask {
             Head::Plain(ask) => ask,
             Head::Write => Ask::Write { record: bytes()? },
-            Head::Mint(is_doubled, context, writes, dependencies) => {
+            Head::Mint { is_doubled, context, writes, dependencies } => {
                 Ask::Mint { context: Box::new(context), writes, value, dependencies, is_doubled }
             }
             Head::Accept(promise) => Ask::Accept { proposal: bytes()?, promise },

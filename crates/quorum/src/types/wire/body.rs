@@ -1,3 +1,5 @@
+//! The encoding of each kind of message, and of views and rosters.
+
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::{BootId, NodeId, StoreId};
 use quorate_storage::{Key, KeyspaceId};
@@ -66,7 +68,9 @@ pub(super) fn encode<'a>(body: &'a Body, writer: &mut Writer<'a>) {
                 Say::Request => 3,
             });
             writer.head.put_u32_le(set.len() as u32);
-            set.iter().for_each(|node| writer.head.put_u64_le(node.get()));
+            for node in set {
+                writer.head.put_u64_le(node.get());
+            }
             writer.bytes(bytes);
         }
     }

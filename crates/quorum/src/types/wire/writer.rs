@@ -1,3 +1,5 @@
+//! Collects a message for sending, without copying its large payloads.
+
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::NONE;
