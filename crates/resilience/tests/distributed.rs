@@ -3,6 +3,7 @@
 
 mod accuracy;
 mod failures;
+mod full_table;
 #[cfg(feature = "http")]
 mod layer;
 mod setup;

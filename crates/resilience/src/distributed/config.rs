@@ -31,9 +31,11 @@ pub struct Config {
         serde(default = "default_deadline", deserialize_with = "crate::deserialize_duration")
     )]
     pub deadline: Duration,
-    /// How many active keys this node tracks: 1 to 2^28. Further keys share one quota. Default: 65,536.
+    /// How many active keys this node tracks: 1 to 2^28. Default: 65,536.
     ///
-    /// A key takes about 400 bytes while it is active.
+    /// A new key is rejected with [`RejectedBy::TooManyKeys`](crate::RejectedBy::TooManyKeys) if the node that checks it, or
+    /// its owner, has no room. A key stays active on its owner until its burst has refilled, and on a node that checks it for
+    /// 2 s or more. It takes about 400 bytes.
     #[cfg_attr(feature = "serde", serde(default = "default_keys"))]
     pub keys: usize,
     /// The most permits that this node leases in advance for one key: 0 to 2^24.
@@ -94,6 +96,9 @@ fn default_keys() -> usize {
 
 /// How long a node keeps the permits of a key that it does not check.
 pub(super) const LEASE_TIME: Duration = Duration::from_secs(2);
+/// How long a node waits before it asks again after a failed request or a full table. An owner also counts as slow for this
+/// long after a missed deadline.
+pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// A batch for which a request and its response are one message in 32 checks.
 const EFFICIENT_BATCH: u32 = 64;
 /// At a high rate, a batch must outlast a round trip.

@@ -7,7 +7,7 @@ use quorate_core::Time;
 use tokio::sync::oneshot;
 
 use super::bucket::{Bucket, Scale};
-use super::config::LEASE_TIME;
+use super::config::{LEASE_TIME, RETRY_INTERVAL};
 use super::wire::{Ask, Grant};
 use crate::{Rejected, RejectedBy};
 
@@ -36,6 +36,8 @@ pub(super) struct Lease {
     reservations: VecDeque<Reservation>,
     /// The owner has no permit before this time.
     exhausted_until: Time,
+    /// Whether the reason for `exhausted_until` is the owner's full table, and not the key's quota.
+    is_owner_full: bool,
     remaining_at_owner: u32,
     /// The checks since the key was last idle.
     checks: u32,
@@ -88,6 +90,9 @@ impl Lease {
             return Some(Ok(Admitted { remaining: 0 }));
         }
         if now < self.exhausted_until {
+            if self.is_owner_full {
+                return Some(Err(too_many_keys()));
+            }
             return Some(Err(limited(self.exhausted_until.since(now))));
         }
         None
@@ -112,7 +117,10 @@ impl Lease {
     pub(super) fn add(&mut self, terms: Terms, now: Time, ask: Ask, grant: Grant) {
         self.ready = self.ready.saturating_add(grant.ready);
         self.remaining_at_owner = grant.remaining;
-        if grant.reserved > 0 {
+        self.is_owner_full = grant == Grant::TABLE_FULL;
+        if self.is_owner_full {
+            self.exhausted_until = now + RETRY_INTERVAL;
+        } else if grant.reserved > 0 {
             // Counted from the arrival, so no permit is used early and the clocks need not agree.
             let next_at = terms.scale.ticks_at(now + grant.wait);
             self.reservations.push_back(Reservation { permits: grant.reserved, next_at });
@@ -168,6 +176,10 @@ impl Lease {
 
 fn limited(wait: Duration) -> Rejected {
     Rejected::new(RejectedBy::RateLimited, Some(wait))
+}
+
+pub(super) fn too_many_keys() -> Rejected {
+    Rejected::new(RejectedBy::TooManyKeys, None)
 }
 
 /// A batch has one permit for this many checks of its key on this node.

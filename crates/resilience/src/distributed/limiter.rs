@@ -27,8 +27,7 @@ use crate::{Clock, LimiterKey, Quota, Rejected, TokioClock};
 /// | The owner is silent or cut off | `2 * (burst + rate * t) + held`, with a burst of at least the number of members |
 /// | The nodes have two lists of members | `2 * (burst + rate * t) + held` |
 ///
-/// A new or restarted owner begins with a full burst. The bounds need all nodes to have fewer than [`Config::keys`] active
-/// keys. The [manual](crate::manual::distributed) has the details.
+/// A new or restarted owner begins with a full burst. The [manual](crate::manual::distributed) has the details.
 #[doc(alias("global rate limit", "shared rate limit", "cluster-wide rate limit", "Redis"))]
 #[derive(Clone)]
 pub struct DistributedLimiter {
@@ -53,8 +52,10 @@ impl DistributedLimiter {
     ///
     /// # Errors
     ///
-    /// [`RejectedBy::RateLimited`](crate::RejectedBy::RateLimited) with the time until this node expects a permit, or
-    /// [`RejectedBy::QueueFull`](crate::RejectedBy::QueueFull) if 65,536 checks of this key already wait.
+    /// - [`RejectedBy::RateLimited`](crate::RejectedBy::RateLimited) with the time until this node expects a permit.
+    /// - [`RejectedBy::TooManyKeys`](crate::RejectedBy::TooManyKeys) if the key is new, and this node or the key's owner
+    ///   already tracks [`Config::keys`] keys.
+    /// - [`RejectedBy::QueueFull`](crate::RejectedBy::QueueFull) if 65,536 checks of this key already wait.
     ///
     /// # Cancel safety
     ///

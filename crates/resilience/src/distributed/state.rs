@@ -2,14 +2,13 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::time::Duration;
 
 use quorate_core::{NodeId, Time};
 use tokio::sync::oneshot;
 
 use super::bucket::{Bucket, Scale};
-use super::config::LEASE_TIME;
-use super::lease::{Decision, Lease, Terms};
+use super::config::{LEASE_TIME, RETRY_INTERVAL};
+use super::lease::{Decision, Lease, Terms, too_many_keys};
 use super::members::Members;
 use super::table::Table;
 use super::wire::{ASKS_MAX, Ask, Grant, Request, Response};
@@ -101,9 +100,11 @@ impl State {
 
     pub(super) fn check(&mut self, now: Time, key: u64) -> Checked {
         let terms = self.terms;
-        let key = self.leases.place(key, |lease| lease.is_unused(terms, now));
         let node = self.members.owner(key);
-        let lease = self.leases.entry(key);
+        // Any permit for an untracked key would be in addition to its quota on the other nodes.
+        let Some(lease) = self.leases.find_or_add(key, |lease| lease.is_unused(terms, now)) else {
+            return Checked { check: Check::Decided(Err(too_many_keys())), call: None };
+        };
         lease.count_check(now);
         let decision = lease.decide(terms, now);
         if self.is_stopped {
@@ -149,8 +150,10 @@ impl State {
     /// Decides a check whose owner has not answered in time.
     pub(super) fn check_share(&mut self, now: Time, key: u64) -> Decision {
         let terms = self.terms;
-        let key = self.leases.place(key, |lease| lease.is_unused(terms, now));
-        self.leases.entry(key).decide_by_share(terms, now)
+        match self.leases.find_or_add(key, |lease| lease.is_unused(terms, now)) {
+            Some(lease) => lease.decide_by_share(terms, now),
+            None => Err(too_many_keys()),
+        }
     }
 
     /// The owner leases as the other nodes do. Otherwise their reservations would leave it no permits under overload.
@@ -259,9 +262,8 @@ fn terms(config: &Config, members: &Members) -> Terms {
 }
 
 fn grant(buckets: &mut Table<Bucket>, scale: Scale, now: Time, ask: Ask) -> Grant {
-    let key = buckets.place(ask.key, |bucket| bucket.is_full(scale, now));
-    buckets.entry(key).grant(scale, now, ask)
+    match buckets.find_or_add(ask.key, |bucket| bucket.is_full(scale, now)) {
+        Some(bucket) => bucket.grant(scale, now, ask),
+        None => Grant::TABLE_FULL,
+    }
 }
-
-/// How long after a failed request an owner is asked again, and how long after a missed deadline it counts as slow.
-const RETRY_INTERVAL: Duration = Duration::from_millis(500);

@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-/// The key that stands for all keys which find the table full.
-const OVERFLOW_KEY: u64 = 0;
 /// How many entries a new key examines for eviction. With more than one, the table shrinks when the load falls.
 const SWEEP_LENGTH: usize = 8;
 
@@ -19,17 +17,18 @@ impl<T: Default> Table<T> {
         Self { entries: BTreeMap::new(), capacity, cursor: 0 }
     }
 
-    /// Returns the key under which `key` is tracked: itself, or the overflow key. It evicts some unused entries for a new key.
-    pub(super) fn place(&mut self, key: u64, is_unused: impl Fn(&T) -> bool) -> u64 {
-        if self.entries.contains_key(&key) {
-            return key;
+    /// Returns the entry of `key`, or `None` if the key is new and the table is full. A new key evicts some unused entries.
+    pub(super) fn find_or_add(&mut self, key: u64, is_unused: impl Fn(&T) -> bool) -> Option<&mut T> {
+        if !self.entries.contains_key(&key) {
+            self.sweep(is_unused);
+            if self.entries.len() >= self.capacity {
+                return None;
+            }
         }
-        self.sweep(is_unused);
-        let tracked = self.entries.len() - usize::from(self.entries.contains_key(&OVERFLOW_KEY));
-        if tracked < self.capacity { key } else { OVERFLOW_KEY }
+        Some(self.entry(key))
     }
 
-    /// The entry of a key that [`place`](Self::place) has returned.
+    /// The entry of a key that [`find_or_add`](Self::find_or_add) has accepted, and that is still in use.
     pub(super) fn entry(&mut self, key: u64) -> &mut T {
         self.entries.entry(key).or_default()
     }

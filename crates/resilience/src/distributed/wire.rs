@@ -10,6 +10,8 @@
 //! response = version:u8 (0:u8 members_digest:u64 count:u32 grant* | 1:u8 | 2:u8 quota)
 //! grant    = ready:u32 reserved:u32 wait_nanos:u64 remaining:u32
 //! ```
+//!
+//! A grant whose fields are all 0 means that the owner's table has no room for the key.
 
 use std::time::Duration;
 
@@ -57,6 +59,11 @@ pub(super) struct Grant {
     pub(super) wait: Duration,
     /// The permits that the owner has left.
     pub(super) remaining: u32,
+}
+
+impl Grant {
+    /// The owner has no room for the key. A bucket never grants this: if it has no permit, its `wait` is above 0.
+    pub(super) const TABLE_FULL: Self = Self { ready: 0, reserved: 0, wait: Duration::ZERO, remaining: 0 };
 }
 
 impl Request {

@@ -132,7 +132,7 @@ async fn concurrent_checks_share_their_requests() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn keys_beyond_the_capacity_share_a_quota_until_others_are_idle() {
+async fn keys_beyond_the_capacity_are_rejected_until_others_are_idle() {
     let mut config = Config::new(Quota::per_second(1, 2).unwrap());
     config.keys = 4;
     let fleet = Fleet::new(config);
@@ -141,7 +141,7 @@ async fn keys_beyond_the_capacity_share_a_quota_until_others_are_idle() {
         for key in first_key..first_key + 20 {
             admitted += u32::from(fleet.limiters[0].check(&key).await.is_ok());
         }
-        assert_eq!(admitted, 4 + 2);
+        assert_eq!(admitted, 4);
         sleep(3 * SECOND).await;
     }
 }
