@@ -141,12 +141,12 @@ impl<L: LimitLaw> AdaptiveLimiter<L> {
     }
 
     /// Inspects or modifies the algorithm under its lock, then applies its limit.
-    pub fn with_law<T>(&self, look: impl FnOnce(&mut L) -> T) -> T {
+    pub fn with_law<T>(&self, access: impl FnOnce(&mut L) -> T) -> T {
         let mut law = hold(&self.law);
         let before = self.limit();
-        let seen = look(&mut law);
+        let result = access(&mut law);
         self.publish(before, law.limit().max(1));
-        seen
+        result
     }
 
     /// Admits a call and returns the in-flight count including it.
@@ -157,12 +157,12 @@ impl<L: LimitLaw> AdaptiveLimiter<L> {
             let word = self.word.load(Ordering::Relaxed);
             let in_flight = word as u32;
             let limit = (word >> LIMIT_SHIFT) as u32;
-            let room = if share == Rate::ALL {
+            let priority_limit = if share == Rate::ALL {
                 limit
             } else {
                 (u64::from(limit) * u64::from(share.get()) / 1_000_000).max(1) as u32
             };
-            if in_flight >= room {
+            if in_flight >= priority_limit {
                 let reason =
                     if in_flight < limit { RejectedBy::LowPriority } else { RejectedBy::ConcurrencyLimited };
                 return Err(Rejected::new(reason, None));
@@ -184,6 +184,7 @@ impl<L: LimitLaw> AdaptiveLimiter<L> {
     #[inline]
     pub(crate) fn record(&self, sample: Option<LimitSample>) {
         let Some(sample) = sample else { return };
+        // A caller does not wait for the lock. A latency sample can be skipped, but a drop is left for a later holder.
         let Some(mut law) = try_hold(&self.law) else {
             if sample.dropped {
                 self.drops.fetch_add(1, Ordering::AcqRel);

@@ -53,7 +53,7 @@ use crate::{ConfigError, Rate, Rejected, RejectedBy};
 pub struct Admission {
     config: AdmissionConfig,
     recent: Recent,
-    draws: AtomicU64,
+    next_seed: AtomicU64,
 }
 
 /// Configuration for [`Admission`].
@@ -115,6 +115,7 @@ impl AdmissionConfig {
     ///
     /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn check(&self) -> Result<(), ConfigError> {
+        // The settings that a rule lacks get values that pass.
         let (percent, threshold, aggression, most) = match self.rule {
             AdmissionRule::Throttle { percent } => (percent, Rate::ALL, 1, Rate::ZERO),
             AdmissionRule::SuccessRate { threshold, aggression, most, .. } => {
@@ -143,7 +144,7 @@ impl Admission {
         Ok(Self {
             recent: Recent::new(config.span),
             config,
-            draws: AtomicU64::new(crate::seed::or_own(config.seed)),
+            next_seed: AtomicU64::new(crate::seed::or_own(config.seed)),
         })
     }
 
@@ -154,14 +155,14 @@ impl Admission {
     ///
     /// [`RejectedBy::Throttled`] if the call should not be sent.
     pub fn admit(&self, now: Time) -> Result<(), Rejected> {
-        let (asked, accepted) = self.recent.counts(now);
-        let chance = self.chance(asked, accepted);
-        if chance == 0 {
+        let (requests, accepted) = self.recent.counts(now);
+        let rejection_probability = self.rejection_probability(requests, accepted);
+        if rejection_probability == 0 {
             return Ok(());
         }
         // Seeding a fresh generator from a counter avoids a lock.
-        let mut rng = Rng::from_seed(self.draws.fetch_add(DRAW, Ordering::Relaxed));
-        if rng.range(0..ONE) >= chance {
+        let mut rng = Rng::from_seed(self.next_seed.fetch_add(SEED_INCREMENT, Ordering::Relaxed));
+        if rng.range(0..ONE) >= rejection_probability {
             return Ok(());
         }
         self.recent.add(now, false);
@@ -178,28 +179,30 @@ impl Admission {
     /// Returns the current rejection probability.
     #[doc(alias("rejection_probability"))]
     pub fn refusing(&self, now: Time) -> Rate {
-        let (asked, accepted) = self.recent.counts(now);
-        Rate::per_million(u32::try_from(self.chance(asked, accepted) * 1_000_000 / ONE).unwrap_or(0))
+        let (requests, accepted) = self.recent.counts(now);
+        Rate::per_million(
+            u32::try_from(self.rejection_probability(requests, accepted) * 1_000_000 / ONE).unwrap_or(0),
+        )
     }
 
     /// The rejection probability, scaled by [`ONE`].
-    fn chance(&self, asked: u64, accepted: u64) -> u64 {
-        // What is above `accepted * up / down` is refused.
-        let excess = |up: u64, down: u64| {
-            let asked = u128::from(asked) * u128::from(down);
-            let covered = u128::from(accepted) * u128::from(up);
-            let parts = asked.saturating_sub(covered) * u128::from(ONE);
-            (parts / (asked + u128::from(down))) as u64
+    fn rejection_probability(&self, requests: u64, accepted: u64) -> u64 {
+        // The SRE book's formula, `max(0, (requests - K * accepts) / (requests + 1))`, with `K` as a fraction.
+        let excess = |numerator: u64, denominator: u64| {
+            let requests = u128::from(requests) * u128::from(denominator);
+            let covered = u128::from(accepted) * u128::from(numerator);
+            let parts = requests.saturating_sub(covered) * u128::from(ONE);
+            (parts / (requests + u128::from(denominator))) as u64
         };
         match self.config.rule {
             AdmissionRule::Throttle { percent } => excess(percent.into(), 100),
             AdmissionRule::SuccessRate { threshold, aggression, most, least_per_second } => {
-                let enough = u128::from(least_per_second) * self.config.span.as_nanos() / 1_000_000_000;
-                if u128::from(asked) < enough {
+                let requests_min = u128::from(least_per_second) * self.config.span.as_nanos() / 1_000_000_000;
+                if u128::from(requests) < requests_min {
                     return 0;
                 }
-                let even = excess(1_000_000, threshold.get().into());
-                root(even, aggression).min(u64::from(most.get()) * (ONE / 1_000_000))
+                let linear = excess(1_000_000, threshold.get().into());
+                root(linear, aggression).min(u64::from(most.get()) * (ONE / 1_000_000))
             }
         }
     }
@@ -208,19 +211,22 @@ impl Admission {
 /// Probability 1 in fixed point.
 const ONE: u64 = 1_000_000_000_000;
 /// Odd, so the seed counter has full period.
-const DRAW: u64 = 0x9e37_79b9_7f4a_7c15;
+const SEED_INCREMENT: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// Fixed-point root by integer bisection, so that all platforms agree.
 fn root(part: u64, degree: u8) -> u64 {
+    if degree <= 1 {
+        return part;
+    }
     let mut low = 0;
     let mut high = ONE;
-    while degree > 1 && low < high {
+    while low < high {
         let middle = (low + high).div_ceil(2);
         let power = (1..degree)
             .fold(middle, |power, _| (u128::from(power) * u128::from(middle) / u128::from(ONE)) as u64);
         if power <= part { low = middle } else { high = middle - 1 }
     }
-    if degree > 1 { low } else { part }
+    low
 }
 
 impl fmt::Debug for Admission {

@@ -129,11 +129,11 @@ pub enum EventKind {
 #[derive(Clone)]
 pub struct Recorder {
     most: usize,
-    kept: Arc<Mutex<Kept>>,
+    buffer: Arc<Mutex<Buffer>>,
 }
 
 #[derive(Default)]
-struct Kept {
+struct Buffer {
     events: VecDeque<(Time, EventKind)>,
     forgotten: u64,
 }
@@ -141,7 +141,7 @@ struct Kept {
 impl Recorder {
     /// Creates a log that keeps the latest `most` events.
     pub fn new(most: usize) -> Self {
-        Self { most, kept: Arc::default() }
+        Self { most, buffer: Arc::default() }
     }
 
     /// Drains the events, oldest first.
@@ -162,35 +162,35 @@ impl Recorder {
     /// Returns a listener for [`Breaker::with_listener`](crate::Breaker::with_listener) that records state transitions.
     pub fn listener(&self) -> impl Fn(BreakerEvent) + Send + Sync + 'static {
         let recorder = self.clone();
-        move |event| recorder.keep(event.at, EventKind::Breaker(event))
+        move |event| recorder.push(event.at, EventKind::Breaker(event))
     }
 
-    fn keep(&self, at: Time, kind: EventKind) {
-        let mut kept = self.lock();
-        if kept.events.len() >= self.most {
-            kept.forgotten += 1;
-            if kept.events.pop_front().is_none() {
+    fn push(&self, at: Time, kind: EventKind) {
+        let mut buffer = self.lock();
+        if buffer.events.len() >= self.most {
+            buffer.forgotten += 1;
+            if buffer.events.pop_front().is_none() {
                 return;
             }
         }
-        kept.events.push_back((at, kind));
+        buffer.events.push_back((at, kind));
     }
 
-    fn lock(&self) -> MutexGuard<'_, Kept> {
+    fn lock(&self) -> MutexGuard<'_, Buffer> {
         // Nothing that is done under the lock can panic half-way.
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+        self.buffer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Observer for Recorder {
     fn observe(&self, event: &Event<'_>) {
-        self.keep(event.at, event.kind);
+        self.push(event.at, event.kind);
     }
 }
 
 impl fmt::Debug for Recorder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let kept = self.lock();
-        write!(f, "Recorder({} events, {} forgotten)", kept.events.len(), kept.forgotten)
+        let buffer = self.lock();
+        write!(f, "Recorder({} events, {} forgotten)", buffer.events.len(), buffer.forgotten)
     }
 }

@@ -35,10 +35,10 @@ pub use crate::pipeline::fallback::{AtOnce, Fallback, FallbackCall, WithFallback
 #[doc(alias("stale-if-error", "last known good"))]
 pub struct LastGood<T> {
     age_max: Duration,
-    kept: Mutex<Kept<T>>,
+    cache: Mutex<Cache<T>>,
 }
 
-struct Kept<T> {
+struct Cache<T> {
     time: SteadyTime,
     /// When it was stored, and what.
     value: Option<(Time, Arc<T>)>,
@@ -47,46 +47,47 @@ struct Kept<T> {
 impl<T> LastGood<T> {
     /// Creates an empty cache whose value expires at `age_max`.
     pub fn new(age_max: Duration) -> Self {
-        Self { age_max, kept: Mutex::new(Kept { time: SteadyTime::default(), value: None }) }
+        Self { age_max, cache: Mutex::new(Cache { time: SteadyTime::default(), value: None }) }
     }
 
     /// Stores a value, unless the cached one has a later timestamp.
     pub fn store(&self, now: Time, value: Arc<T>) {
-        let mut kept = self.lock();
-        let moment = kept.time.adjust(now);
-        if kept.value.as_ref().is_some_and(|(at, _)| *at > moment) {
+        let mut cache = self.lock();
+        let moment = cache.time.adjust(now);
+        if cache.value.as_ref().is_some_and(|(at, _)| *at > moment) {
             return;
         }
-        kept.time.pass(now);
-        let before = kept.value.replace((moment, value));
-        drop(kept);
+        cache.time.pass(now);
+        let previous = cache.value.replace((moment, value));
+        drop(cache);
         // Drop the old value outside the lock, because that runs user code.
-        drop(before);
+        drop(previous);
     }
 
     /// Returns the value if there is one and it has not expired.
     pub fn get(&self, now: Time) -> Option<Arc<T>> {
-        let mut kept = self.lock();
-        let now = kept.time.pass(now);
-        kept.value.as_ref().filter(|(at, _)| now.since(*at) < self.age_max).map(|(_, value)| value.clone())
+        let mut cache = self.lock();
+        let now = cache.time.pass(now);
+        let (stored_at, value) = cache.value.as_ref()?;
+        if now.since(*stored_at) < self.age_max { Some(value.clone()) } else { None }
     }
 
     /// Returns the value's age, even if it has expired.
     pub fn age(&self, now: Time) -> Option<Duration> {
-        let mut kept = self.lock();
-        let now = kept.time.pass(now);
-        kept.value.as_ref().map(|(at, _)| now.since(*at))
+        let mut cache = self.lock();
+        let now = cache.time.pass(now);
+        cache.value.as_ref().map(|(at, _)| now.since(*at))
     }
 
     /// Removes the value.
     pub fn clear(&self) {
-        let before = self.lock().value.take();
-        drop(before);
+        let previous = self.lock().value.take();
+        drop(previous);
     }
 
-    fn lock(&self) -> MutexGuard<'_, Kept<T>> {
+    fn lock(&self) -> MutexGuard<'_, Cache<T>> {
         // Nothing that is done under the lock can panic half-way.
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

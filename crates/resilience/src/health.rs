@@ -89,8 +89,8 @@ pub struct Health {
     /// When outlier detection next evaluates the rates.
     next_detection_at: Option<Time>,
     /// When the last slow start ends; `stepped` is its latest published step.
-    slow_until: Time,
-    stepped: Time,
+    slow_start_until: Time,
+    last_step_at: Time,
     /// Whether the view may have changed since [`take_view_change`](Self::take_view_change).
     has_view_changed: bool,
     time: SteadyTime,
@@ -152,8 +152,8 @@ impl Health {
             keeps_last: false,
             checks_started: 0,
             next_detection_at: None,
-            slow_until: Time::ZERO,
-            stepped: Time::ZERO,
+            slow_start_until: Time::ZERO,
+            last_step_at: Time::ZERO,
             has_view_changed: true,
             time: SteadyTime::default(),
             rng: Rng::from_seed(crate::seed::or_own(config.seed)),
@@ -218,7 +218,10 @@ impl Health {
         let now = self.advance(now);
         let checks = self.config.checks?;
         let caller_deadline = self.time.read(now) + checks.timeout;
-        let (_, node) = self.next_checks.first().copied().filter(|(at, _)| *at <= now)?;
+        let &(due_at, node) = self.next_checks.first()?;
+        if due_at > now {
+            return None;
+        }
         self.checks_started += 1;
         let number = self.checks_started;
         let deadline = now + checks.timeout;
@@ -282,14 +285,12 @@ impl Health {
         if self.endpoints.is_empty() {
             return None;
         }
-        let ask = self.next_checks.first();
-        let due = self.expiries.first();
-        let slow =
-            (self.time.newest() < self.slow_until).then(|| (self.stepped + self.step()).min(self.slow_until));
-        let first = [ask.map(|(at, _)| *at), due.map(|(at, _)| *at), self.next_detection_at, slow]
-            .into_iter()
-            .flatten()
-            .min();
+        let next_check = self.next_checks.first().map(|(at, _)| *at);
+        let next_expiry = self.expiries.first().map(|(at, _)| *at);
+        let next_weight_step = (self.time.newest() < self.slow_start_until)
+            .then(|| (self.last_step_at + self.step()).min(self.slow_start_until));
+        let first =
+            [next_check, next_expiry, self.next_detection_at, next_weight_step].into_iter().flatten().min();
         first.map(|at| self.time.read(at))
     }
 
@@ -304,9 +305,9 @@ impl Health {
             usable += u64::from(endpoint.is_usable());
         }
         // Unchecked endpoints are not counted. If all are unchecked, panic mode applies.
-        let least = self.config.panic_below;
+        let threshold = self.config.panic_below;
         let is_panicking =
-            least > Rate::ZERO && !self.endpoints.is_empty() && !least.is_reached(usable, checked);
+            threshold > Rate::ZERO && !self.endpoints.is_empty() && !threshold.is_reached(usable, checked);
         let endpoints = self.endpoints.iter().map(|(node, endpoint)| EndpointView {
             node: *node,
             is_usable: is_panicking || endpoint.is_usable(),
@@ -335,9 +336,9 @@ impl Health {
             self.detect_outliers(now);
             self.next_detection_at = Some(now + self.config.outliers.every);
         }
-        let is_growing = self.stepped < self.slow_until;
-        if now >= self.stepped + self.step() || (is_growing && now >= self.slow_until) {
-            self.stepped = now;
+        let is_growing = self.last_step_at < self.slow_start_until;
+        if now >= self.last_step_at + self.step() || (is_growing && now >= self.slow_start_until) {
+            self.last_step_at = now;
             self.has_view_changed |= is_growing;
         }
         now
@@ -358,7 +359,7 @@ impl Health {
         self.has_view_changed |= was_ejected != is_ejected || before != endpoint.status;
         self.ejected = self.ejected + usize::from(is_ejected) - usize::from(was_ejected);
         if let Some(since) = endpoint.usable_since {
-            self.slow_until = self.slow_until.max(since + self.config.slow_start);
+            self.slow_start_until = self.slow_start_until.max(since + self.config.slow_start);
         }
         let before = std::mem::take(&mut endpoint.timers);
         let after = endpoint.required_timers(self.config.checks.is_some());
@@ -386,7 +387,9 @@ fn reschedule(list: &mut BTreeSet<(Time, NodeId)>, node: NodeId, before: Option<
 /// Suspects unhealthy and ejected endpoints, but not unknown or unchecked ones. It ignores panic mode.
 impl Liveness for Health {
     fn is_suspected(&self, node: NodeId) -> bool {
-        let suspect = |at: &Endpoint| at.status == CheckStatus::Unhealthy || at.ejected_until.is_some();
+        let suspect = |endpoint: &Endpoint| {
+            endpoint.status == CheckStatus::Unhealthy || endpoint.ejected_until.is_some()
+        };
         self.endpoints.get(&node).is_some_and(suspect)
     }
 }

@@ -14,7 +14,9 @@
 //! let budget = Arc::new(RetryBudget::new(BudgetConfig::default()).expect("valid config"));
 //! let hedges = HedgePolicy::new(HedgeConfig::default(), budget).expect("valid config");
 //! let now = Time::from_millis(1);
-//! (0..100).for_each(|_| hedges.record(now, Duration::from_millis(10)));
+//! for _ in 0..100 {
+//!     hedges.record(now, Duration::from_millis(10));
+//! }
 //! let after = hedges.after(now);
 //! assert!(Duration::from_millis(10) <= after && after < Duration::from_millis(11));
 //! assert!(hedges.charge(now), "the reserve covers it");

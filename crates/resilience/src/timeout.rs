@@ -13,7 +13,9 @@
 //! let timeout = AdaptiveTimeout::new(TimeoutConfig::default()).expect("valid config");
 //! let now = Time::from_millis(1);
 //! assert_eq!(timeout.get(now), Duration::from_secs(1), "nothing is known yet");
-//! (0..100).for_each(|_| timeout.record(now, Duration::from_millis(20)));
+//! for _ in 0..100 {
+//!     timeout.record(now, Duration::from_millis(20));
+//! }
 //! let wait = timeout.get(now);
 //! assert!(Duration::from_millis(40) <= wait && wait < Duration::from_millis(42));
 //! ```
@@ -96,11 +98,9 @@ impl AdaptiveTimeout {
     /// Returns the current timeout.
     pub fn get(&self, now: Time) -> Duration {
         let TimeoutConfig { percent, least, most, .. } = self.config;
-        let times = |value: Duration| {
-            let nanos = value.as_nanos() * u128::from(percent) / 100;
-            Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX)).clamp(least, most)
-        };
-        self.quantile.get(now).map_or(most, times)
+        let Some(latency) = self.quantile.get(now) else { return most };
+        let nanos = latency.as_nanos() * u128::from(percent) / 100;
+        Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX)).clamp(least, most)
     }
 
     /// Records the latency of a completed call.

@@ -157,7 +157,7 @@ impl LimitLaw for Gradient {
 
     fn sample(&mut self, sample: &LimitSample) {
         if sample.dropped || sample.rtt().is_some_and(|rtt| rtt > self.config.timeout) {
-            return self.approach(self.limit * STEEPEST);
+            return self.approach(self.limit * GRADIENT_MIN);
         }
         let Some(rtt) = sample.rtt_nanos() else { return };
         let rtt = rtt as f64;
@@ -171,10 +171,10 @@ impl LimitLaw for Gradient {
             return;
         }
         let tolerance = f64::from(self.config.tolerance_percent) / 100.0;
-        let gradient = (tolerance * mean / rtt).clamp(STEEPEST, 1.0);
+        let gradient = (tolerance * mean / rtt).clamp(GRADIENT_MIN, 1.0);
         self.approach(self.limit * gradient + f64::from(self.config.queue));
     }
 }
 
 /// Minimum gradient, before smoothing.
-const STEEPEST: f64 = 0.5;
+const GRADIENT_MIN: f64 = 0.5;

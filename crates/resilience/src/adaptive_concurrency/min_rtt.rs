@@ -199,8 +199,8 @@ impl MinRtt {
         self.baseline_nanos = median(&mut self.rtts);
         self.measuring = false;
         self.lowest_windows = 0;
-        let more = self.rng.duration(Duration::ZERO..self.config.probe_every / 10);
-        self.probe_at = now + self.config.probe_every + more;
+        let jitter = self.rng.duration(Duration::ZERO..self.config.probe_every / 10);
+        self.probe_at = now + self.config.probe_every + jitter;
         self.window_end = now + self.config.window;
         self.clear();
     }
@@ -212,6 +212,7 @@ impl MinRtt {
         } else {
             step(before, self.baseline_nanos, median(&mut self.rtts), self.config.buffer)
         };
+        // A limit that was less than half used has not been tested, so it does not grow.
         if self.most_in_flight.saturating_mul(2) < before {
             next = next.min(before);
         }
@@ -219,8 +220,8 @@ impl MinRtt {
             next = next.min(before - before.div_ceil(10));
         }
         self.limit = next.clamp(self.config.probe_limit, self.config.most);
-        let lowest = self.limit == self.config.probe_limit && next <= before;
-        self.lowest_windows = if lowest { self.lowest_windows + 1 } else { 0 };
+        let is_lowest = self.limit == self.config.probe_limit && next <= before;
+        self.lowest_windows = if is_lowest { self.lowest_windows + 1 } else { 0 };
         self.window_end = now + self.config.window;
         self.clear();
         if self.lowest_windows >= LOWEST_WINDOWS {
@@ -236,6 +237,7 @@ impl LimitLaw for MinRtt {
 
     fn sample(&mut self, sample: &LimitSample) {
         self.handle_clock_step(sample.now);
+        // A call from before the measurement began ran under the previous limit.
         if sample.began < self.epoch {
             return;
         }

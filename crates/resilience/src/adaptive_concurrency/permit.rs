@@ -14,13 +14,13 @@ pub struct AdaptivePermit<L: LimitLaw, A: Deref<Target = AdaptiveLimiter<L>>> {
     limiter: A,
     began: Time,
     in_flight: u32,
-    told: bool,
+    is_reported: bool,
     law: PhantomData<fn() -> L>,
 }
 
 impl<L: LimitLaw, A: Deref<Target = AdaptiveLimiter<L>>> AdaptivePermit<L, A> {
     pub(super) fn new(limiter: A, began: Time, in_flight: u32) -> Self {
-        Self { limiter, began, in_flight, told: false, law: PhantomData }
+        Self { limiter, began, in_flight, is_reported: false, law: PhantomData }
     }
 
     /// Records the latency of a call that received a response, whatever its content.
@@ -42,7 +42,7 @@ impl<L: LimitLaw, A: Deref<Target = AdaptiveLimiter<L>>> AdaptivePermit<L, A> {
     }
 
     fn end(mut self, now: Time, dropped: bool) {
-        self.told = true;
+        self.is_reported = true;
         let sample = LimitSample { began: self.began, now, in_flight: self.in_flight, dropped };
         self.limiter.end(Some(sample));
     }
@@ -50,7 +50,7 @@ impl<L: LimitLaw, A: Deref<Target = AdaptiveLimiter<L>>> AdaptivePermit<L, A> {
 
 impl<L: LimitLaw, A: Deref<Target = AdaptiveLimiter<L>>> Drop for AdaptivePermit<L, A> {
     fn drop(&mut self) {
-        if !self.told {
+        if !self.is_reported {
             self.limiter.end(None);
         }
     }

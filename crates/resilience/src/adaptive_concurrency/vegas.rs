@@ -137,6 +137,7 @@ impl LimitLaw for Vegas {
         if sample.in_flight.saturating_mul(2) < self.limit {
             return;
         }
+        // Vegas's estimate of the queued calls: `limit * (1 - baseline / rtt)`.
         let queue = (u128::from(self.limit) * u128::from(rtt - self.base)).div_ceil(u128::from(rtt));
         let step_wide = u128::from(step);
         self.limit = if queue <= step_wide {

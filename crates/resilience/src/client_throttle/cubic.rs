@@ -117,14 +117,14 @@ impl CubicRate {
     ///
     /// It starts at `0.7 * last_max`, regains `last_max` after `cbrt(0.75 * last_max)` seconds, and then accelerates.
     pub fn curve(last_max: f64, since: Duration) -> f64 {
-        let back_after = libm::cbrt(last_max * (1.0 - BETA) / SCALE);
-        let past = since.as_secs_f64() - back_after;
-        SCALE * past * past * past + last_max
+        let recovery_seconds = libm::cbrt(last_max * (1.0 - BETA) / SCALE);
+        let since_recovery = since.as_secs_f64() - recovery_seconds;
+        SCALE * since_recovery * since_recovery * since_recovery + last_max
     }
 
     fn refill(&mut self, now: Time) {
-        let came = now.since(self.filled_at).as_secs_f64() * self.fill_rate;
-        self.tokens = (self.tokens + came).min(self.capacity);
+        let new_tokens = now.since(self.filled_at).as_secs_f64() * self.fill_rate;
+        self.tokens = (self.tokens + new_tokens).min(self.capacity);
         self.filled_at = now;
     }
 

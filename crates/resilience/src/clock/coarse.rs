@@ -1,3 +1,5 @@
+//! A clock that caches the time of another clock between ticks.
+
 use std::fmt;
 
 use quorate_core::Time;

@@ -1,3 +1,5 @@
+//! A clock and timer that a test advances by hand.
+
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
@@ -144,15 +146,15 @@ impl Future for ManualSleep {
             return Poll::Ready(());
         }
         let sleeper = Sleeper { id: self.id, until: self.until, waker };
-        let before = match shared.sleepers.iter_mut().find(|sleeper| sleeper.id == self.id) {
-            Some(kept) => Some(std::mem::replace(kept, sleeper)),
+        let replaced = match shared.sleepers.iter_mut().find(|sleeper| sleeper.id == self.id) {
+            Some(registered) => Some(std::mem::replace(registered, sleeper)),
             None => {
                 shared.sleepers.push(sleeper);
                 None
             }
         };
         drop(shared);
-        drop(before);
+        drop(replaced);
         Poll::Pending
     }
 }
@@ -161,8 +163,8 @@ impl Drop for ManualSleep {
     fn drop(&mut self) {
         let mut shared = self.clock.lock();
         let at = shared.sleepers.iter().position(|sleeper| sleeper.id == self.id);
-        let gone = at.map(|at| shared.sleepers.swap_remove(at));
+        let removed = at.map(|at| shared.sleepers.swap_remove(at));
         drop(shared);
-        drop(gone);
+        drop(removed);
     }
 }

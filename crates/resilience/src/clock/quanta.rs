@@ -1,3 +1,5 @@
+//! A clock that reads the CPU's timestamp counter.
+
 use std::fmt;
 use std::sync::OnceLock;
 

@@ -15,12 +15,13 @@ fn without_step(moment: u64, newest: u64, tolerance: u64) -> u64 {
     if moment <= newest {
         return if newest - moment <= tolerance { moment } else { newest };
     }
+    // A huge step forward is cut to a fraction of the remaining range, so that wild readings do not use that range up.
     let left = END.saturating_sub(newest);
-    let twice = tolerance.saturating_mul(2);
-    if moment - newest <= (left / 4).max(twice) {
+    let twice_tolerance = tolerance.saturating_mul(2);
+    if moment - newest <= (left / 4).max(twice_tolerance) {
         moment
     } else {
-        newest.saturating_add((left / 256).max(twice))
+        newest.saturating_add((left / 256).max(twice_tolerance))
     }
 }
 
@@ -54,18 +55,18 @@ impl StepOffset {
     pub(crate) fn adjust(&self, now: Time, newest: u64, tolerance: u64) -> u64 {
         let offset = self.nanos();
         let moment = now.as_nanos().wrapping_add(offset);
-        let here = without_step(moment, newest, tolerance);
-        if here != moment {
-            self.add(offset, here.wrapping_sub(moment));
+        let adjusted = without_step(moment, newest, tolerance);
+        if adjusted != moment {
+            self.add(offset, adjusted.wrapping_sub(moment));
         }
-        here
+        adjusted
     }
 
     /// Adds a step to the offset. If several threads detect the same step, only one adds it.
     #[cold]
     pub(crate) fn add(&self, offset: u64, by: u64) {
-        let all = offset.wrapping_add(by);
-        let _ = self.0.compare_exchange(offset, all, Ordering::Relaxed, Ordering::Relaxed);
+        let new_offset = offset.wrapping_add(by);
+        let _ = self.0.compare_exchange(offset, new_offset, Ordering::Relaxed, Ordering::Relaxed);
     }
 }
 
@@ -86,9 +87,9 @@ impl SteadyTime {
     /// The adjusted reading, which may be slightly behind the latest.
     pub(crate) fn adjust(&mut self, now: Time) -> Time {
         let moment = now.as_nanos().wrapping_add(self.step_offset);
-        let here = without_step(moment, self.newest.as_nanos(), SKEW_TOLERANCE_NANOS);
-        self.step_offset = self.step_offset.wrapping_add(here.wrapping_sub(moment));
-        Time::from_nanos(here)
+        let adjusted = without_step(moment, self.newest.as_nanos(), SKEW_TOLERANCE_NANOS);
+        self.step_offset = self.step_offset.wrapping_add(adjusted.wrapping_sub(moment));
+        Time::from_nanos(adjusted)
     }
 
     /// The adjusted reading, clamped to the latest.

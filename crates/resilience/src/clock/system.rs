@@ -1,3 +1,4 @@
+//! The operating system's monotonic clock, and the origin that the other clocks share with it.
 #![expect(clippy::disallowed_methods, reason = "this is the one place where the system's clock is read")]
 
 use std::sync::LazyLock;
@@ -18,15 +19,15 @@ use super::Clock;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct SystemClock;
 
-/// The instant at which the process's clocks read [`BEFORE`].
+/// The instant at which the process's clocks read [`START_NANOS`].
 pub(super) static START: LazyLock<Instant> = LazyLock::new(Instant::now);
 /// Ten years in nanoseconds, so that a CPU counter that resets after suspend does not underflow.
-pub(super) const BEFORE: u64 = 3_650 * 24 * 3_600 * 1_000_000_000;
+pub(super) const START_NANOS: u64 = 3_650 * 24 * 3_600 * 1_000_000_000;
 
 impl Clock for SystemClock {
     #[inline]
     fn now(&self) -> Time {
         let start = *START;
-        Time::from_nanos(BEFORE) + Instant::now().saturating_duration_since(start)
+        Time::from_nanos(START_NANOS) + Instant::now().saturating_duration_since(start)
     }
 }

@@ -1,9 +1,11 @@
+//! A clock and timer that follow Tokio's time, also while it is paused.
+
 use std::time::Duration;
 
 use quorate_core::Time;
 use tokio::time::{Instant, Sleep};
 
-use super::system::{BEFORE, START};
+use super::system::{START, START_NANOS};
 use super::{Clock, Timer};
 
 /// Tokio's clock and timers. It respects `tokio::time::pause`.
@@ -14,20 +16,20 @@ use super::{Clock, Timer};
 pub struct TokioClock {
     /// The instant at which this clock reads `says`.
     start: Instant,
-    says: Time,
+    time_at_start: Time,
 }
 
 impl TokioClock {
     /// Creates a clock with the process-wide origin.
     pub fn new() -> Self {
-        Self { start: Instant::from_std(*START), says: Time::from_nanos(BEFORE) }
+        Self { start: Instant::from_std(*START), time_at_start: Time::from_nanos(START_NANOS) }
     }
 
     /// Creates a test clock that currently reads `now`. It is deterministic under paused time.
     ///
     /// Create it inside the runtime, and give copies to all users of a shared policy.
     pub fn at(now: Time) -> Self {
-        Self { start: Instant::now(), says: now }
+        Self { start: Instant::now(), time_at_start: now }
     }
 }
 
@@ -42,9 +44,9 @@ impl Clock for TokioClock {
     fn now(&self) -> Time {
         let now = Instant::now();
         match now.checked_duration_since(self.start) {
-            Some(after) => self.says + after,
+            Some(after) => self.time_at_start + after,
             // Tokio's clock was paused before the system clock was first read.
-            None => Time::ZERO + self.says.since(Time::ZERO).saturating_sub(self.start - now),
+            None => Time::ZERO + self.time_at_start.since(Time::ZERO).saturating_sub(self.start - now),
         }
     }
 }

@@ -1,3 +1,5 @@
+//! An observer that exports a pipeline's events through the `metrics` facade.
+
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -56,28 +58,28 @@ pub struct MetricsObserver {
 impl MetricsObserver {
     /// Creates an observer with `policy` as its label, usually the pipeline's name.
     pub fn new(policy: &str) -> Self {
-        let of = |name: &'static str| counter!(name, "policy" => policy.to_owned());
-        let ending = |name: &'static str, label: &'static str, value: &'static str| counter!(name, "policy" => policy.to_owned(), label => value);
-        let calls = |value| ending("quorate_resilience_calls_total", "ending", value);
-        let hedges = |value| ending("quorate_resilience_hedges_total", "ending", value);
+        let policy_counter = |name: &'static str| counter!(name, "policy" => policy.to_owned());
+        let labelled = |name: &'static str, label: &'static str, value: &'static str| counter!(name, "policy" => policy.to_owned(), label => value);
+        let calls = |value| labelled("quorate_resilience_calls_total", "ending", value);
+        let hedges = |value| labelled("quorate_resilience_hedges_total", "ending", value);
         let took = |value: &'static str| histogram!("quorate_resilience_call_seconds", "policy" => policy.to_owned(), "ending" => value);
         Self {
             answered: calls("answered"),
             failed: calls("failed"),
             rejected: calls("rejected"),
             cancelled: calls("cancelled"),
-            attempts_failed: of("quorate_resilience_attempts_failed_total"),
-            retries: of("quorate_resilience_retries_total"),
-            timeouts: of("quorate_resilience_timeouts_total"),
+            attempts_failed: policy_counter("quorate_resilience_attempts_failed_total"),
+            retries: policy_counter("quorate_resilience_retries_total"),
+            timeouts: policy_counter("quorate_resilience_timeouts_total"),
             hedges_made: hedges("made"),
             hedges_refused: hedges("refused"),
             hedges_won: hedges("won"),
-            fallbacks: of("quorate_resilience_fallbacks_total"),
+            fallbacks: policy_counter("quorate_resilience_fallbacks_total"),
             rejections: REASONS
-                .map(|(_, reason)| ending("quorate_resilience_rejections_total", "reason", reason)),
+                .map(|(_, reason)| labelled("quorate_resilience_rejections_total", "reason", reason)),
             pauses: histogram!("quorate_resilience_pause_seconds", "policy" => policy.to_owned()),
-            retries_refused: of("quorate_resilience_retries_refused_total"),
-            warnings: of("quorate_resilience_warnings_total"),
+            retries_refused: policy_counter("quorate_resilience_retries_refused_total"),
+            warnings: policy_counter("quorate_resilience_warnings_total"),
             took_answered: took("answered"),
             took_failed: took("failed"),
             took_rejected: took("rejected"),

@@ -85,10 +85,10 @@ impl Endpoint {
 
     /// The index entries that the current state requires.
     pub(super) fn required_timers(&self, has_checks: bool) -> Timers {
-        let answer = self.pending_check.map(|check| check.deadline);
+        let check_deadline = self.pending_check.map(|check| check.deadline);
         Timers {
             next_check_at: (has_checks && self.pending_check.is_none()).then_some(self.next_check_at),
-            due: [answer, self.ejected_until].into_iter().flatten().min(),
+            due: [check_deadline, self.ejected_until].into_iter().flatten().min(),
         }
     }
 
@@ -107,8 +107,10 @@ impl Endpoint {
 
     /// Sets whether it is draining. The end of a drain restarts slow start.
     pub(super) fn set_draining(&mut self, now: Time, is_draining: bool) {
-        if std::mem::replace(&mut self.is_draining, is_draining) && !is_draining {
-            self.usable_since = self.usable_since.map(|_| now);
+        let has_stopped_draining = self.is_draining && !is_draining;
+        self.is_draining = is_draining;
+        if has_stopped_draining && self.usable_since.is_some() {
+            self.usable_since = Some(now);
         }
     }
 
@@ -136,7 +138,9 @@ impl Endpoint {
 
     pub(super) fn eject(&mut self, now: Time, first: Duration, longest: Duration) {
         // A multiplier that kept growing at the cap would take as long to decay as the fault lasted.
-        self.ejections += u32::from(first.saturating_mul(self.ejections) < longest);
+        if first.saturating_mul(self.ejections) < longest {
+            self.ejections += 1;
+        }
         self.ejected_until = Some(now + first.saturating_mul(self.ejections).min(longest));
         self.calls = 0;
         self.failures = 0;

@@ -38,7 +38,7 @@ use crate::sync::{Mutex, hold};
 pub fn readiness<T: Clone + PartialEq>(initial: T) -> (ReadinessPublisher<T>, Readiness<T>) {
     let value = Arc::new(initial);
     let wakers = BTreeMap::new();
-    let state = State { value, version: 0, is_over: false, followers: 0, wakers };
+    let state = State { value, version: 0, is_closed: false, followers: 0, wakers };
     let shared = Arc::new(Mutex::new(state));
     let publisher = ReadinessPublisher { shared };
     let follower = publisher.follow();
@@ -48,7 +48,7 @@ pub fn readiness<T: Clone + PartialEq>(initial: T) -> (ReadinessPublisher<T>, Re
 struct State<T> {
     value: Arc<T>,
     version: u64,
-    is_over: bool,
+    is_closed: bool,
     /// Counter for receiver IDs.
     followers: u64,
     wakers: BTreeMap<u64, Waker>,
@@ -68,10 +68,11 @@ impl<T: Clone + PartialEq> ReadinessPublisher<T> {
                 let state = hold(&self.shared);
                 (state.value.clone(), state.version)
             };
+            // Comparing runs user code, so it happens outside the lock. If the version has changed meanwhile, compare again.
             if *seen == *value {
                 return;
             }
-            let (old, woken) = {
+            let (old, wakers) = {
                 let mut state = hold(&self.shared);
                 if state.version != version {
                     continue;
@@ -80,7 +81,10 @@ impl<T: Clone + PartialEq> ReadinessPublisher<T> {
                 (std::mem::replace(&mut state.value, value), std::mem::take(&mut state.wakers))
             };
             drop(old);
-            return woken.into_values().for_each(Waker::wake);
+            for waker in wakers.into_values() {
+                waker.wake();
+            }
+            return;
         }
     }
 
@@ -93,12 +97,14 @@ impl<T: Clone + PartialEq> ReadinessPublisher<T> {
 
 impl<T> Drop for ReadinessPublisher<T> {
     fn drop(&mut self) {
-        let woken = {
+        let wakers = {
             let mut state = hold(&self.shared);
-            state.is_over = true;
+            state.is_closed = true;
             std::mem::take(&mut state.wakers)
         };
-        woken.into_values().for_each(Waker::wake);
+        for waker in wakers.into_values() {
+            waker.wake();
+        }
     }
 }
 
@@ -111,7 +117,7 @@ impl<T> fmt::Debug for ReadinessPublisher<T> {
 fn follow<T>(shared: &Arc<Mutex<State<T>>>) -> Readiness<T> {
     let mut state = hold(shared);
     state.followers += 1;
-    Readiness { shared: shared.clone(), name: state.followers, seen: state.version }
+    Readiness { shared: shared.clone(), id: state.followers, seen: state.version }
 }
 
 /// The receiving half of a watch channel created by [`readiness`]. A clone treats the current value as seen.
@@ -130,7 +136,7 @@ fn follow<T>(shared: &Arc<Mutex<State<T>>>) -> Readiness<T> {
 /// ```
 pub struct Readiness<T> {
     shared: Arc<Mutex<State<T>>>,
-    name: u64,
+    id: u64,
     seen: u64,
 }
 
@@ -148,10 +154,11 @@ impl<T: Clone + PartialEq> Readiness<T> {
 
     fn change(&mut self) -> Option<Arc<T>> {
         let state = hold(&self.shared);
-        (state.version != self.seen).then(|| {
-            self.seen = state.version;
-            state.value.clone()
-        })
+        if state.version == self.seen {
+            return None;
+        }
+        self.seen = state.version;
+        Some(state.value.clone())
     }
 
     /// Polls for an unseen value. Yields `None` once the publisher is dropped and its last value was seen.
@@ -166,16 +173,17 @@ impl<T: Clone + PartialEq> Readiness<T> {
                 if state.version != self.seen {
                     continue;
                 }
-                if state.is_over {
+                if state.is_closed {
                     return Poll::Ready(None);
                 }
                 match waker.take() {
-                    Some(waker) => state.wakers.insert(self.name, waker),
+                    Some(waker) => state.wakers.insert(self.id, waker),
                     None => {
-                        let kept = state.wakers.get(&self.name);
-                        if kept.is_some_and(|kept| kept.will_wake(context.waker())) {
+                        let registered = state.wakers.get(&self.id);
+                        if registered.is_some_and(|registered| registered.will_wake(context.waker())) {
                             return Poll::Pending;
                         }
+                        // Cloning a waker runs user code, so release the lock and start over.
                         drop(state);
                         waker = Some(context.waker().clone());
                         continue;
@@ -227,7 +235,7 @@ impl<T> Clone for Readiness<T> {
 
 impl<T> Drop for Readiness<T> {
     fn drop(&mut self) {
-        let waker = hold(&self.shared).wakers.remove(&self.name);
+        let waker = hold(&self.shared).wakers.remove(&self.id);
         drop(waker);
     }
 }

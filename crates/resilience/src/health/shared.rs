@@ -95,15 +95,14 @@ impl<C: Timer> SharedHealth<C> {
     fn change<R>(&self, change: impl FnOnce(&mut Health, Time) -> R) -> R {
         let Shared { clock, state } = &*self.handle.0;
         let now = clock.now();
-        let (changed, woken) = {
-            let mut state = hold(state);
-            let changed = change(&mut state.health, now);
-            (changed, if state.health.has_view_changed { state.driver.take() } else { None })
-        };
-        if let Some(waker) = woken {
+        let mut state = hold(state);
+        let result = change(&mut state.health, now);
+        let driver = if state.health.has_view_changed { state.driver.take() } else { None };
+        drop(state);
+        if let Some(waker) = driver {
             waker.wake();
         }
-        changed
+        result
     }
 }
 
@@ -168,18 +167,17 @@ impl<C: Timer> HealthDriver<C> {
     ) -> Option<(Vec<HealthQuestion>, Time)> {
         // Clone and drop wakers outside the lock, because they run user code.
         let waker = context.waker().clone();
-        let (questions, view, due, before) = {
-            let mut state = hold(&self.shared.state);
-            if state.is_closed {
-                return None;
-            }
-            let before = state.driver.replace(waker);
-            let health = &mut state.health;
-            let questions = std::iter::from_fn(|| health.question(now)).collect();
-            let view = health.take_view_change().then(|| health.view(now));
-            (questions, view, health.deadline().unwrap_or(Time::MAX), before)
-        };
-        drop(before);
+        let mut state = hold(&self.shared.state);
+        if state.is_closed {
+            return None;
+        }
+        let previous_waker = state.driver.replace(waker);
+        let health = &mut state.health;
+        let questions = std::iter::from_fn(|| health.question(now)).collect();
+        let view = if health.take_view_change() { Some(health.view(now)) } else { None };
+        let due = health.deadline().unwrap_or(Time::MAX);
+        drop(state);
+        drop(previous_waker);
         if let Some(view) = view {
             self.publisher.publish(view);
         }

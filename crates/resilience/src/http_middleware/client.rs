@@ -88,7 +88,10 @@ struct Defaults {
 
 /// The same stages for other requests and for idempotent ones.
 #[derive(Clone, Debug)]
-struct Pipelines([PipelineLayer<TokioClock>; 2]);
+struct Pipelines {
+    non_idempotent: PipelineLayer<TokioClock>,
+    idempotent: PipelineLayer<TokioClock>,
+}
 
 impl Pipelines {
     fn new(stages: Stages) -> Result<Self, StageError> {
@@ -96,11 +99,11 @@ impl Pipelines {
             let pipeline = Pipeline::new("http client", TokioClock::new(), stages)?;
             Ok(PipelineLayer::new(Arc::new(pipeline)))
         };
-        Ok(Self([layer(stages.clone())?, layer(stages.idempotent())?]))
+        Ok(Self { non_idempotent: layer(stages.clone())?, idempotent: layer(stages.idempotent())? })
     }
 
     fn get(&self, is_idempotent: bool) -> PipelineLayer<TokioClock> {
-        self.0[usize::from(is_idempotent)].clone()
+        if is_idempotent { self.idempotent.clone() } else { self.non_idempotent.clone() }
     }
 }
 

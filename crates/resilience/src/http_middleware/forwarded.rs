@@ -13,9 +13,8 @@ pub(super) fn hops(line: &[u8]) -> impl Iterator<Item = Option<IpAddr>> {
 
 fn address(element: &[u8]) -> Option<IpAddr> {
     let mut values = rsplit_unquoted(element, b';').filter_map(|pair| {
-        pair.split_at_checked(4)
-            .filter(|(name, _)| name.eq_ignore_ascii_case(b"for="))
-            .map(|(_, value)| value)
+        let (name, value) = pair.split_at_checked(4)?;
+        name.eq_ignore_ascii_case(b"for=").then_some(value)
     });
     // Section 4 allows each parameter once.
     let (Some(value), None) = (values.next(), values.next()) else { return None };
@@ -55,7 +54,9 @@ fn rsplit_unquoted(text: &[u8], separator: u8) -> impl Iterator<Item = &[u8]> {
         let text = rest?;
         let at = (0..text.len()).rfind(|&at| {
             // An opening quote follows `=`, so a quote after a backslash is inside its string.
-            is_quoted ^= text[at] == b'"' && !(is_quoted && text[..at].ends_with(b"\\"));
+            if text[at] == b'"' && !(is_quoted && text[..at].ends_with(b"\\")) {
+                is_quoted = !is_quoted;
+            }
             text[at] == separator && !is_quoted
         });
         rest = at.map(|at| &text[..at]);

@@ -68,9 +68,11 @@ impl ReadinessEndpoint {
     ///
     /// Dropping the future drops the running checks.
     pub async fn respond(&self) -> Response<String> {
-        let start =
-            |(_, check): &(_, Arc<Check>)| (Box::pin(tokio::time::timeout(self.timeout, check())), None);
-        let mut checks = Vec::from_iter(self.checks.iter().map(start));
+        // Each running check, and its result once it has ended. The checks run concurrently.
+        let mut checks = Vec::with_capacity(self.checks.len());
+        for (_, check) in &self.checks {
+            checks.push((Box::pin(tokio::time::timeout(self.timeout, check())), None));
+        }
         poll_fn(|cx| {
             for (check, result) in checks.iter_mut().filter(|(_, result)| result.is_none()) {
                 if let Poll::Ready(finished) = check.as_mut().poll(cx) {

@@ -50,7 +50,9 @@ impl Refusal {
         match protocol {
             Protocol::Http => {
                 headers.insert("x-error", message);
-                headers.extend(wait.map(|wait| (RETRY_AFTER, round_up(wait, Duration::from_secs(1)))));
+                if let Some(wait) = wait {
+                    headers.insert(RETRY_AFTER, round_up(wait, Duration::from_secs(1)));
+                }
                 *response.status_mut() = status;
             }
             // A trailers-only response, whose HTTP status is 200.
@@ -70,15 +72,17 @@ impl Refusal {
     fn status(&self) -> (StatusCode, u16, &'static str) {
         match self {
             Self::Rejected(Rejected { reason: RejectedBy::RateLimited, .. }) => {
-                (StatusCode::TOO_MANY_REQUESTS, 8, "rate limit exceeded")
+                (StatusCode::TOO_MANY_REQUESTS, GRPC_RESOURCE_EXHAUSTED, "rate limit exceeded")
             }
-            Self::Rejected(_) => (StatusCode::SERVICE_UNAVAILABLE, 14, "server overloaded"),
-            Self::TimedOut => {
-                (StatusCode::SERVICE_UNAVAILABLE, 4, "timed out; the request may have taken effect")
-            }
+            Self::Rejected(_) => (StatusCode::SERVICE_UNAVAILABLE, GRPC_UNAVAILABLE, "server overloaded"),
+            Self::TimedOut => (
+                StatusCode::SERVICE_UNAVAILABLE,
+                GRPC_DEADLINE_EXCEEDED,
+                "timed out; the request may have taken effect",
+            ),
             Self::NoPeer => (
                 StatusCode::INTERNAL_SERVER_ERROR,
-                13,
+                GRPC_INTERNAL,
                 "RateLimitLayer found no peer address; with axum, serve `into_make_service_with_connect_info`, \
                  or enable the feature `axum` for `MockConnectInfo`",
             ),
@@ -90,5 +94,10 @@ impl Refusal {
 fn round_up(wait: Duration, unit: Duration) -> HeaderValue {
     u64::try_from(wait.as_nanos().div_ceil(unit.as_nanos())).unwrap_or(u64::MAX).max(1).into()
 }
+
+const GRPC_DEADLINE_EXCEEDED: u16 = 4;
+const GRPC_RESOURCE_EXHAUSTED: u16 = 8;
+const GRPC_INTERNAL: u16 = 13;
+const GRPC_UNAVAILABLE: u16 = 14;
 
 const WAIT_IF_UNKNOWN: Duration = Duration::from_secs(1);

@@ -22,6 +22,7 @@ impl<B, E> Judge<Response<B>, E> for ByServerStatus {
     fn judge(&self, result: &Result<Response<B>, E>) -> Verdict {
         let is_ignored = result.as_ref().is_ok_and(|response| {
             response.status().is_client_error()
+                // gRPC's DEADLINE_EXCEEDED and RESOURCE_EXHAUSTED.
                 || matches!(
                     response.headers().get("grpc-status").map(HeaderValue::as_bytes),
                     Some(b"4" | b"8")

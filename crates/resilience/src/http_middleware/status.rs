@@ -65,10 +65,13 @@ pub fn is_throttled(status: StatusCode, headers: &HeaderMap) -> bool {
 pub(super) fn classify(status: u16, grpc_status: Option<&str>, headers: &HeaderMap) -> Verdict {
     let transient = Failure::new(Outcome::Unknown);
     let failure = match (status, grpc_status) {
+        // gRPC's RESOURCE_EXHAUSTED and UNAVAILABLE.
         (200, Some("8" | "14")) | (429 | 503, _) => transient.for_load(),
+        // gRPC's UNKNOWN, DEADLINE_EXCEEDED, INTERNAL and DATA_LOSS.
         (200, Some("2" | "4" | "13" | "15")) => Failure::permanent(Outcome::Unknown),
         (200, Some(status)) if status != "0" => return Verdict::Neither,
         (..400, _) => return Verdict::Success,
+        // The request is at fault, except after 408 Request Timeout.
         (400..=407 | 409..=499 | 501 | 505, _) => return Verdict::Neither,
         _ => transient,
     };

@@ -1,3 +1,5 @@
+//! How a layer reads a request's caller and deadline, and writes an attempt's context into it.
+
 use quorate_core::Time;
 
 use crate::{CallContext, Caller, Deadline};

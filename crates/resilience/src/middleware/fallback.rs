@@ -1,3 +1,5 @@
+//! A layer that substitutes a response when a pipeline's call fails.
+
 use std::fmt;
 use std::future::Future;
 use std::sync::Arc;

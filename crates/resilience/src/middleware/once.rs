@@ -1,3 +1,5 @@
+//! A layer for requests that cannot be cloned, and so are sent at most once.
+
 use std::fmt;
 use std::sync::Arc;
 use std::task::{Context, Poll};

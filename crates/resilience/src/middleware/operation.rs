@@ -14,7 +14,8 @@ use crate::{CallContext, Caller, Deadline, Operation};
 /// An [`Operation`] that sends a repeatable request to a tower service.
 #[derive(Debug)]
 pub struct ServiceOperation<S, Req, X> {
-    made_of: Option<(S, Req)>,
+    /// `None` once the last attempt has taken them.
+    service_and_request: Option<(S, Req)>,
     capacity: Capacity,
     context: X,
 }
@@ -30,7 +31,7 @@ enum Capacity {
 impl<S, Req, X> ServiceOperation<S, Req, X> {
     /// `service` must be ready.
     pub(super) fn new(service: S, request: Req, context: X) -> Self {
-        Self { made_of: Some((service, request)), capacity: Capacity::Reserved, context }
+        Self { service_and_request: Some((service, request)), capacity: Capacity::Reserved, context }
     }
 
     /// The request's caller and deadline.
@@ -38,18 +39,20 @@ impl<S, Req, X> ServiceOperation<S, Req, X> {
     where
         X: RequestContext<Req>,
     {
-        let nothing = (Caller::default(), Deadline::NEVER);
-        self.made_of.as_ref().map_or(nothing, |(_, request)| self.context.read(now, request))
+        match &self.service_and_request {
+            Some((_, request)) => self.context.read(now, request),
+            None => (Caller::default(), Deadline::NEVER),
+        }
     }
 }
 
 impl<S: Clone, Req, X> ServiceOperation<S, Req, X> {
     /// Replaces a polled service with a clone, which releases the capacity that it reserved or requested.
-    fn unready(&mut self) {
+    fn release_capacity(&mut self) {
         if self.capacity == Capacity::None {
             return;
         }
-        if let Some((service, _)) = &mut self.made_of {
+        if let Some((service, _)) = &mut self.service_and_request {
             let clone = service.clone();
             *service = clone;
             self.capacity = Capacity::None;
@@ -62,7 +65,7 @@ impl<S: Service<Req>, Req, X: RequestContext<Req>> ServiceOperation<S, Req, X> {
         if self.capacity == Capacity::Reserved {
             return Poll::Ready(Ok(()));
         }
-        if let Some((service, _)) = &mut self.made_of {
+        if let Some((service, _)) = &mut self.service_and_request {
             self.capacity = Capacity::Requested;
             ready!(service.poll_ready(cx))?;
             self.capacity = Capacity::Reserved;
@@ -70,13 +73,17 @@ impl<S: Service<Req>, Req, X: RequestContext<Req>> ServiceOperation<S, Req, X> {
         Poll::Ready(Ok(()))
     }
 
-    fn make(&mut self, made_of: Option<(S, Req)>, context: &CallContext) -> ServiceAttempt<S, Req> {
-        let Some((mut service, mut request)) = made_of else {
+    fn start_attempt(
+        &mut self,
+        service_and_request: Option<(S, Req)>,
+        context: &CallContext,
+    ) -> ServiceAttempt<S, Req> {
+        let Some((mut service, mut request)) = service_and_request else {
             unreachable!("no attempt starts after one with `may_repeat` unset")
         };
         self.context.write(context, &mut request);
         self.capacity = Capacity::None;
-        ServiceAttempt { answer: service.call(request) }
+        ServiceAttempt { response: service.call(request) }
     }
 }
 
@@ -91,9 +98,9 @@ where
     type Future = ServiceAttempt<S, Req>;
 
     fn start(&mut self, context: CallContext) -> Self::Future {
-        let kept = if context.may_repeat { self.made_of.clone() } else { None };
-        let used = std::mem::replace(&mut self.made_of, kept);
-        self.make(used, &context)
+        let kept = if context.may_repeat { self.service_and_request.clone() } else { None };
+        let used = std::mem::replace(&mut self.service_and_request, kept);
+        self.start_attempt(used, &context)
     }
 
     fn poll_capacity(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
@@ -101,7 +108,7 @@ where
     }
 
     fn stand_back(&mut self) {
-        self.unready();
+        self.release_capacity();
     }
 }
 
@@ -119,8 +126,8 @@ where
     type Future = ServiceAttempt<S, Req>;
 
     fn start(&mut self, context: CallContext) -> Self::Future {
-        let used = self.0.made_of.take();
-        self.0.make(used, &context)
+        let used = self.0.service_and_request.take();
+        self.0.start_attempt(used, &context)
     }
 
     fn poll_capacity(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
@@ -128,7 +135,7 @@ where
     }
 
     fn stand_back(&mut self) {
-        self.0.unready();
+        self.0.release_capacity();
     }
 
     fn is_once(&self) -> bool {
@@ -140,7 +147,7 @@ pin_project! {
     /// The future of one request to the inner service.
     pub struct ServiceAttempt<S: Service<Req>, Req> {
         #[pin]
-        answer: S::Future,
+        response: S::Future,
     }
 }
 
@@ -148,7 +155,7 @@ impl<S: Service<Req>, Req> Future for ServiceAttempt<S, Req> {
     type Output = Result<S::Response, S::Error>;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        self.project().answer.poll(cx)
+        self.project().response.poll(cx)
     }
 }
 

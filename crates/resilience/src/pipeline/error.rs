@@ -90,8 +90,8 @@ impl<E> CallError<E> {
 
     /// Attaches an earlier attempt's error.
     pub(super) fn after(mut self, earlier: Option<E>) -> Self {
-        let is_last = matches!(self.last.kind, CallErrorKind::Failed(_));
-        self.last.earlier = if is_last { None } else { earlier };
+        let has_own_error = matches!(self.last.kind, CallErrorKind::Failed(_));
+        self.last.earlier = if has_own_error { None } else { earlier };
         self
     }
 

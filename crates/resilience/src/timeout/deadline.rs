@@ -1,3 +1,5 @@
+//! A call's deadline, and its encoding in the `grpc-timeout` header.
+
 use std::fmt;
 use std::time::Duration;
 

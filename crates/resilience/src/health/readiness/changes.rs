@@ -1,3 +1,5 @@
+//! Turns successive health views into the insertions and removals that a load balancer applies.
+
 use std::collections::{BTreeMap, VecDeque};
 use std::task::{Context, Poll};
 

@@ -103,8 +103,16 @@ impl Replay {
         frames: Vec<Frame<Bytes>>,
         room: Option<usize>,
     ) -> Self {
-        let (has_failed, discarded, last_frame, waiting) = Default::default();
-        let source = Source { body, has_failed, size, frames, discarded, room, last_frame, waiting };
+        let source = Source {
+            body,
+            has_failed: false,
+            size,
+            frames,
+            discarded: 0,
+            room,
+            last_frame: None,
+            waiting: Vec::new(),
+        };
         Self(Arc::new(Recording { source: Arc::new(Mutex::new(source)), uploads: Mutex::default() }))
     }
 
@@ -173,7 +181,7 @@ impl Upload {
             is_direct && declared.is_none() && !self.has_failed() && proof::is_refused_stream(error);
         if proof::is_invalid_request(error) {
             Failure::permanent(if self.was_read() { Outcome::Unknown } else { Outcome::NotDone })
-        } else if is_refused || !self.was_read() && declared.unwrap_or_else(is_before_sending) {
+        } else if is_refused || (!self.was_read() && declared.unwrap_or_else(is_before_sending)) {
             Failure::new(Outcome::NotDone)
         } else if proof::is_timeout(error) {
             Failure::timeout()
@@ -210,6 +218,8 @@ impl Drop for Upload {
     }
 }
 
+/// Aborts an upload if its `is_answered` has this value. A new attempt aborts the answered uploads, and an attempt that ends
+/// without a response aborts its own.
 fn abort_if(progress: &Mutex<Progress>, is_answered: bool) {
     let mut progress = lock(progress);
     if progress.is_answered == is_answered {
@@ -306,7 +316,9 @@ impl Body for ReplayBody {
         }
         let mut next = if self.rest.is_empty() {
             let next = std::task::ready!(lock(&self.source).poll_frame(self.frames_read, cx));
-            self.frames_read += usize::from(matches!(next, Some(Ok(_))));
+            if matches!(next, Some(Ok(_))) {
+                self.frames_read += 1;
+            }
             next
         } else {
             lock(&self.source).last_frame = Some(Instant::now());

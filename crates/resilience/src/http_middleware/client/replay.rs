@@ -81,7 +81,8 @@ where
         let is_idempotent = proof::is_idempotent(&parts.method, &parts.headers) || is_idempotent(&parts);
         let is_grpc = proof::is_grpc(&parts.headers);
         // Setting the default limit must not cut a request that has a longer timeout of its own.
-        let layer_limit = layer.limit.filter(|limit| *limit != TIMEOUT || request_timeout.is_none());
+        let yields_to_request = layer.limit == Some(TIMEOUT) && request_timeout.is_some();
+        let layer_limit = if yields_to_request { None } else { layer.limit };
         let mut limit = proof::grpc_timeout(&parts.headers).or(layer_limit);
         let mut pipelines = &layer.pipelines;
         if let Some(defaults) = &layer.defaults {
