@@ -97,7 +97,7 @@ fn due_time(cx: &Ctx, waste: Waste) -> Option<Time> {
     match waste {
         Waste::Value(expires) => Some(expires + DELAY),
         Waste::Metadata(len) if !is_crowded(cx, len) => None,
-        Waste::Metadata(_) | Waste::Generation => Some(wall(cx) + DELAY),
+        Waste::Metadata(_) => Some(wall(cx) + DELAY),
     }
 }
 

@@ -142,10 +142,8 @@ pub(crate) struct Traits {
 pub(crate) enum Waste {
     /// Its value, from this wall-clock time on.
     Value(Time),
-    /// This many writers and removed dots.
+    /// Its earlier generations, once the current one has too many writers and removed dots. This is their number.
     Metadata(usize),
-    /// The writers of the generation that it has left.
-    Generation,
 }
 
 impl Traits {
@@ -312,7 +310,6 @@ impl Record {
     pub(crate) fn waste(&self) -> Option<Waste> {
         match self {
             Self::LastWriter(Latest { value: Some(_), expires, .. }) => expires.map(Waste::Value),
-            Self::Crdt(state) if state.is_compacting() => Some(Waste::Generation),
             Self::Crdt(state) if state.tombstone().is_none() => Some(Waste::Metadata(state.metadata_len())),
             _ => None,
         }

@@ -53,7 +53,7 @@ async fn a_sum_beyond_64_bits_is_an_error_until_it_fits_again() {
 async fn metadata_stays_bounded_through_restarts_and_replaced_disks() {
     let mut cluster = Cluster::new(3).await;
     let mut largest = 0;
-    for round in 0..45 {
+    for round in 0..90 {
         let node = 1 + round % 3;
         cluster.stop(node).await;
         cluster.disks.remove(&node);
@@ -67,8 +67,8 @@ async fn metadata_stays_bounded_through_restarts_and_replaced_disks() {
         sleep(SECOND).await;
         largest = largest.max(cluster.stored_bytes(VIEWS)).max(cluster.stored_bytes(CARTS));
     }
-    // Without compaction, 45 writers would take 1,800 bytes.
-    assert!(largest < 1_000, "{largest} bytes");
-    assert_eq!(cluster.store(1).counter(VIEWS).unwrap().get("home").await, Ok(90));
+    // Without compaction, 90 writers would take 3,600 bytes. Two generations take 1,400.
+    assert!(largest < 1_700, "{largest} bytes");
+    assert_eq!(cluster.store(1).counter(VIEWS).unwrap().get("home").await, Ok(180));
     assert_eq!(cluster.store(1).set(CARTS).unwrap().get("ada").await.unwrap().to_vec(), ["book"]);
 }

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a helper of a test may panic")]
 
 mod client;
+mod compaction;
 mod counters;
 mod expiry;
 mod ranges;
@@ -32,6 +33,8 @@ struct Cluster {
     network: MemoryNetwork,
     view: View,
     started: Instant,
+    /// The tombstone grace period of the nodes that start from now on.
+    grace: Duration,
     disks: BTreeMap<u64, SimulatedStorage>,
     stores: BTreeMap<u64, Store>,
     /// How far each node's clock is ahead.
@@ -56,6 +59,7 @@ impl Cluster {
             network: MemoryNetwork::new(ClusterId::new(1)),
             view: View::new(3, (1..=nodes).map(NodeId::new).map(Member::new)),
             started: Instant::now(),
+            grace: GRACE,
             disks: BTreeMap::new(),
             stores: BTreeMap::new(),
             leads: BTreeMap::new(),
@@ -80,7 +84,7 @@ impl Cluster {
     fn config(&self, node: u64, start: Start) -> Config {
         let mut config = Config::new(NodeId::new(node), self.view.clone());
         config.start = start;
-        config.tombstones_after = GRACE;
+        config.tombstones_after = self.grace;
         config.hints.life = GRACE / 4;
         config
             .keyspace(CARTS, Keyspace::SET)

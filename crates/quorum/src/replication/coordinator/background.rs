@@ -22,7 +22,7 @@ pub(crate) enum Background {
     Settle,
     /// Fetches a damaged record from the other replicas. For a consensus register, that is phase 1 of Paxos.
     Rebuild,
-    /// Drops an expired value, or takes the next step of a compaction.
+    /// Drops an expired value, or compacts a set, map or counter.
     Cleanup,
 }
 

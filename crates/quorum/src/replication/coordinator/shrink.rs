@@ -20,15 +20,15 @@ pub(super) fn shrink(cx: &Ctx, pending: &Pending, record: &mut Record) -> bool {
         Record::Crdt(state)
             if pending.origin == Origin::Background(Background::Cleanup) && cx.view.next.is_none() =>
         {
-            if state.is_compacting() {
-                state.compact(lowest_generation(pending));
-                return !state.is_compacting();
+            let is_due = state.tombstone().is_none() && is_crowded(cx, state.metadata_len());
+            // If a replica is a generation behind, this read repairs it, and the next one compacts.
+            if !is_due || lowest_generation(pending) < state.generation() {
+                return false;
             }
-            let starts = state.tombstone().is_none() && is_crowded(cx, state.metadata_len());
-            if starts {
-                state.start_generation();
-            }
-            starts
+            // No replica writes in an earlier generation any more, so the merged state has all updates of those.
+            state.compact(state.generation());
+            state.start_generation();
+            true
         }
         _ => false,
     }
@@ -73,7 +73,7 @@ fn lowest_generation(pending: &Pending) -> u32 {
     replies.iter().map(|(_, reply)| generation(reply)).min().unwrap_or(0)
 }
 
-/// Whether a set, map or counter with this many writers and removed dots needs a compaction.
+/// Whether a set, map or counter with this many writers and removed dots in its generation needs a compaction.
 pub(crate) fn is_crowded(cx: &Ctx, metadata_len: usize) -> bool {
     metadata_len > cx.cap(METADATA_MAX)
 }

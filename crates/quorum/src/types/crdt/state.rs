@@ -7,6 +7,9 @@
 //! A clock would grow with each actor that ever wrote the key, so writers belong to *generations*. A replica writes only in
 //! its record's generation. Once all replicas have left a generation, their records together hold all of its updates, and
 //! one number, the floor, can stand for its writers. A stale copy cannot bring them back, however old it is.
+//!
+//! An update below the floor is lost. So the floor stays one generation behind, and a copy that has missed one compaction can
+//! still be written and merged. Such a copy may come from a backup, or from a node that was removed while it was away.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -111,15 +114,9 @@ impl State {
         self.generation
     }
 
-    /// Begins a compaction, unless one is in progress.
+    /// Makes the replicas that merge this state continue as new writers.
     pub(crate) fn start_generation(&mut self) {
-        if !self.is_compacting() {
-            self.generation = self.generation.saturating_add(1);
-        }
-    }
-
-    pub(crate) fn is_compacting(&self) -> bool {
-        self.generation > self.compacted.floor
+        self.generation = self.generation.saturating_add(1);
     }
 
     /// Drops the writers below `floor`. This state must include the records of all replicas, each at that generation or later.
@@ -136,9 +133,11 @@ impl State {
         self.normalize();
     }
 
-    /// The number of items that a compaction would drop.
+    /// The number of writers and removed dots that the current generation has added.
     pub(crate) fn metadata_len(&self) -> usize {
-        self.clock.len() + self.removed.len()
+        let writers = self.clock.iter().map(|(writer, _)| writer);
+        let removed = self.removed.iter().map(|dot| dot.actor());
+        writers.chain(removed).filter(|writer| generation_of(*writer) >= self.generation).count()
     }
 
     /// The time of the last update, if the record can be purged like a tombstone.

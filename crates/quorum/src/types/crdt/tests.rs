@@ -43,7 +43,7 @@ enum Step {
     ChangeActor {
         at: usize,
     },
-    /// One step of a compaction, whose result reaches one replica.
+    /// A compaction, whose result reaches one replica.
     Compact {
         at: usize,
     },
@@ -127,10 +127,9 @@ fn run(steps: &[Step]) -> Vec<(State, Model)> {
             Step::Compact { at } => {
                 let lowest = states.iter().map(State::generation).min().unwrap();
                 states[at] = states.iter().fold(State::default(), |all, state| merged(&all, state));
-                if states[at].is_compacting() {
-                    states[at].compact(lowest)
-                } else {
-                    states[at].start_generation()
+                if lowest == states[at].generation() {
+                    states[at].compact(lowest);
+                    states[at].start_generation();
                 }
                 models.clone().iter().for_each(|other| models[at].merge(other));
                 (at, None)

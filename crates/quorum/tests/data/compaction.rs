@@ -1,0 +1,72 @@
+//! Copies of a key that have missed a compaction.
+
+use quorate_quorum::Level;
+use quorate_quorum::crdt::Counter;
+use quorate_storage::backup::restore;
+
+use super::*;
+
+fn views(cluster: &Cluster, node: u64) -> Counter {
+    cluster.store(node).counter(VIEWS).unwrap()
+}
+
+/// Replaces a node's disk, and adds one to the counter under the node's new actor ID.
+async fn add_writer(cluster: &mut Cluster, node: u64) {
+    cluster.stop(node).await;
+    cluster.disks.remove(&node);
+    cluster.start(node, Start::Join).await;
+    cluster.store(node).ready().await.unwrap();
+    views(cluster, node).increment("home", 1).await.unwrap();
+}
+
+/// A counter at 16, whose next writer causes a compaction.
+async fn nearly_compacted() -> Cluster {
+    let mut cluster = Cluster::new(3).await;
+    // A node hands over only the records of the last half of this period.
+    cluster.grace = 3600 * SECOND;
+    for round in 0..16 {
+        add_writer(&mut cluster, 1 + round % 3).await;
+    }
+    sleep(SECOND).await;
+    cluster
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_increment_counts_after_a_restore_of_backups_from_before_and_after_a_compaction() {
+    let mut cluster = nearly_compacted().await;
+    let directory = tempfile::tempdir().unwrap();
+    let file = |node: u64| directory.path().join(node.to_string());
+    for node in [2, 3] {
+        cluster.store(node).backup(file(node)).await.unwrap();
+    }
+    add_writer(&mut cluster, 1).await;
+    sleep(5 * SECOND).await;
+    cluster.store(1).backup(file(1)).await.unwrap();
+
+    for node in 1..=3 {
+        cluster.stop(node).await;
+        let mut disk = SimulatedStorage::new(StoreId::new(node.into()));
+        restore(file(node), &mut disk).unwrap();
+        cluster.disks.insert(node, disk);
+    }
+    for node in 1..=3 {
+        cluster.start(node, Start::Found).await;
+    }
+    cluster.ready().await;
+    views(&cluster, 2).increment("home", 100).await.unwrap();
+    assert_eq!(views(&cluster, 1).at(Level::ALL).get("home").await, Ok(117));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_removed_node_hands_over_its_increment_after_a_compaction() {
+    let mut cluster = nearly_compacted().await;
+    cluster.network.isolate(NodeId::new(3));
+    views(&cluster, 3).at(Level::ONE).increment("home", 100).await.unwrap();
+    cluster.store(1).remove_node(3).await.unwrap();
+    add_writer(&mut cluster, 1).await;
+    sleep(4 * SECOND).await;
+
+    cluster.network.heal_all();
+    converge().await;
+    assert_eq!(views(&cluster, 1).get("home").await, Ok(117));
+}
