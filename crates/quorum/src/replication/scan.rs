@@ -53,7 +53,7 @@ impl Scans {
         let mut next = if scanned.ended { None } else { scanned.records.last().map(|(key, _)| after(key)) };
         let is_deleted = |key: &Bytes, record: Bytes| {
             let stored = Stored::decode(Location::record(list.from.keyspace, key), record);
-            Record::decode(&stored.record).is_ok_and(|record| record.tombstone().is_some())
+            Record::decode(&stored.record).is_ok_and(|record| record.holds_nothing())
         };
         let records = scanned.records.into_iter();
         let mut keys = records.filter_map(|(key, record)| (!is_deleted(&key, record)).then_some(key));

@@ -306,6 +306,14 @@ impl Record {
         }
     }
 
+    /// Whether the record adds no value to a merge with other replicas' records, so that a scan need not list its key.
+    pub(crate) fn holds_nothing(&self) -> bool {
+        match self {
+            Self::Crdt(state) => state.holds_nothing(),
+            _ => self.tombstone().is_some(),
+        }
+    }
+
     /// What a cleanup could drop.
     pub(crate) fn waste(&self) -> Option<Waste> {
         match self {

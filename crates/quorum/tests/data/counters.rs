@@ -1,6 +1,7 @@
 use quorate_core::Outcome;
 use quorate_quorum::Level;
 use quorate_quorum::error::StoreError;
+use quorate_storage::{Key, Write};
 use tokio::task::JoinSet;
 
 use super::*;
@@ -71,4 +72,28 @@ async fn metadata_stays_bounded_through_restarts_and_replaced_disks() {
     assert!(largest < 1_700, "{largest} bytes");
     assert_eq!(cluster.store(1).counter(VIEWS).unwrap().get("home").await, Ok(180));
     assert_eq!(cluster.store(1).set(CARTS).unwrap().get("ada").await.unwrap().to_vec(), ["book"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn another_replica_applies_an_increment_if_the_first_has_a_corrupt_record() {
+    let cluster = Cluster::new(3).await;
+    let views = cluster.store(1).counter(VIEWS).unwrap();
+    views.clone().at(Level::ALL).increment("home", 1).await.unwrap();
+    let damage = Write::Record { key: Key::new(VIEWS, "home"), record: Some("garbage".into()) };
+    cluster.disks[&1].clone().write(&[damage]).unwrap();
+    views.increment("home", 1).await.unwrap();
+    assert_eq!(views.get("home").await, Ok(2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_scan_finds_a_counter_whose_replicas_are_each_at_zero() {
+    let cluster = Cluster::new(3).await;
+    let views = |node| cluster.store(node).counter(VIEWS).unwrap();
+    views(1).at(Level::ALL).increment("home", 1).await.unwrap();
+    cluster.network.cut(NodeId::new(1), NodeId::new(2));
+    views(1).increment("home", -1).await.unwrap();
+    views(2).increment("home", -1).await.unwrap();
+    cluster.network.heal_all();
+    cluster.network.isolate(NodeId::new(3));
+    assert_eq!(views(1).scan_range(.., 10).await.unwrap().entries, [("home".into(), Ok(-1))]);
 }

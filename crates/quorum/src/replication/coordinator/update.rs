@@ -21,6 +21,7 @@ use crate::types::record::Record;
 /// How far an update has come.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Updating {
+    /// The tickets that have not been used. Once the level is met, they are in the order of preference.
     tickets: Vec<(NodeId, Ticket)>,
     applier: Option<Applier>,
 }
@@ -48,14 +49,21 @@ impl Coordinator {
         if !pending.acknowledge(reply) {
             return self.put(pending);
         }
+        let Pending { round, owners, updating, .. } = &mut *pending;
         // A joining replica may lack the record, and so its generation.
-        let preferred = pending.round.entries.iter().map(|entry| entry.node);
-        let mut current = preferred.filter(|node| pending.owners.has_current(*node));
-        let chosen = current.find_map(|node| pending.updating.tickets.iter().find(|(from, _)| *from == node));
-        let (Some(&(node, ticket)), Action::Put { value: Some(update), .. }) = (chosen, &pending.action)
+        updating.tickets.retain(|(node, _)| owners.has_current(*node));
+        updating.tickets.sort_by_key(|(node, _)| round.entries.iter().position(|entry| entry.node == *node));
+        self.ask_to_apply(cx, pending);
+    }
+
+    /// Sends the update to the preferred replica among those that have issued a ticket.
+    fn ask_to_apply(&mut self, cx: &mut Ctx, mut pending: Box<Pending>) {
+        let (Some(&(node, ticket)), Action::Put { value: Some(update), .. }) =
+            (pending.updating.tickets.first(), &pending.action)
         else {
             return self.put(pending);
         };
+        pending.updating.tickets.retain(|(other, _)| *other != node);
         let mut value = BytesMut::with_capacity(Ticket::BYTES + update.len());
         ticket.encode(&mut value);
         value.put_slice(update);
@@ -90,6 +98,10 @@ impl Coordinator {
     pub(super) fn update_refused(&mut self, cx: &mut Ctx, mut pending: Box<Pending>, refusal: Refusal) {
         // The ticket has expired, so the replica cannot tell whether it has applied a copy of the request.
         pending.maybe_written |= refusal == Refusal::Changed;
+        // The replica has refused the only request that was sent, so the update cannot count twice.
+        if refusal == Refusal::Damaged && !pending.maybe_written && !pending.updating.tickets.is_empty() {
+            return self.ask_to_apply(cx, pending);
+        }
         if pending.maybe_written || refusal.is_final() {
             return self.give_up(cx, pending);
         }

@@ -149,6 +149,11 @@ impl State {
         (is_empty && self.generation == 0).then_some(self.updated)
     }
 
+    /// Whether it has no entry and no sum. A count of zero is not enough: two counters at zero can merge to another count.
+    pub(crate) fn holds_nothing(&self) -> bool {
+        self.entries.is_empty() && self.sums.is_empty() && self.compacted.sum == 0
+    }
+
     pub(super) fn count(&self) -> i128 {
         self.sums.values().fold(self.compacted.sum, |total, sum| total.saturating_add(*sum))
     }
