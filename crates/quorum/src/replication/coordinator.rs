@@ -219,6 +219,14 @@ impl Coordinator {
             Answer::Later { stamp, .. } if cx.is_implausible(stamp.time()) => {
                 return self.refused(cx, pending, at, Refusal::Drift);
             }
+            // This node's clock is too far behind to pass the stored timestamp, so the write would lose to an earlier one.
+            Answer::Later { stamp, .. }
+                if matches!(pending.phase, Phase::Write { .. })
+                    && cx.clock.admit(cx.now, stamp).is_err()
+                    && cx.clock_lag().is_some() =>
+            {
+                return self.refused(cx, pending, at, Refusal::Drift);
+            }
             _ => {}
         }
         // Quorums of different epochs need not intersect, so a reply counts only in the round's epoch. A dot is the exception:
@@ -369,10 +377,17 @@ impl Coordinator {
 
     /// Fails an operation that has timed out, or that too many replicas have permanently rejected.
     fn give_up(&mut self, cx: &mut Ctx, pending: Box<Pending>) {
-        let error = match (pending.failure(), pending.drift(cx)) {
-            (Error::Indeterminate { acked, needed }, Some(ahead)) => Error::Drift { acked, needed, ahead },
-            (error, _) => error,
-        };
+        let mut error = pending.failure();
+        if let Error::Indeterminate { acked, needed } = error {
+            let has_drifted = |entry: &Entry| entry.state == State::Refused(Refusal::Drift);
+            if let Some(ahead) = pending.drift(cx) {
+                error = Error::Drift { acked, needed, ahead };
+            } else if let (Some(behind), true) =
+                (cx.clock_lag(), pending.round.entries.iter().any(has_drifted))
+            {
+                error = Error::ClockBehind { acked, needed, behind };
+            }
+        }
         self.finish(cx, pending, Err(error));
     }
 

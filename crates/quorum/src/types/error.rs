@@ -120,13 +120,28 @@ pub enum Error {
         /// The feature.
         feature: &'static str,
     },
+    /// A last-writer-wins write has lost to the key's stored value, because the coordinator's clock is more than
+    /// [`Config::drift_max`](crate::Config::drift_max) behind most members' clocks. Some replicas may have stored the write.
+    #[error(
+        "write outcome unknown: {acked} of {needed} required replicas acknowledged, because the coordinator's clock is \
+         {behind:.1?} behind the others, which exceeds `Config::drift_max`; synchronize the clocks, or write through another node"
+    )]
+    #[non_exhaustive]
+    ClockBehind {
+        /// Replicas known to hold the write.
+        acked: usize,
+        /// Replicas required by the consistency level.
+        needed: usize,
+        /// The difference between the clocks, at their last comparison.
+        behind: Duration,
+    },
 }
 
 impl Error {
     /// Whether the operation may have taken effect.
     pub const fn outcome(&self) -> Outcome {
         match self {
-            Self::Indeterminate { .. } | Self::Drift { .. } => Outcome::Unknown,
+            Self::Indeterminate { .. } | Self::Drift { .. } | Self::ClockBehind { .. } => Outcome::Unknown,
             Self::Unavailable { .. }
             | Self::Unanswered { .. }
             | Self::Refused(_)

@@ -82,3 +82,58 @@ async fn a_ttl_out_of_range_is_rejected() {
         assert!(matches!(result, Err(StoreError::Failed(Error::Invalid { field: "ttl", .. }))));
     }
 }
+
+/// Three nodes, of which the third has a clock that is an hour behind.
+async fn with_a_slow_clock() -> Cluster {
+    let mut cluster = Cluster::stopped(3);
+    cluster.leads = [(1, HOUR), (2, HOUR)].into();
+    for node in 1..=3 {
+        cluster.start(node, Start::Found).await;
+    }
+    cluster.ready().await;
+    cluster
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_value_that_is_written_through_a_slow_clock_lives_for_its_ttl() {
+    let cluster = with_a_slow_clock().await;
+    cluster.sessions(3).put_with_ttl("ada", "value", 10 * SECOND).await.unwrap();
+    sleep(9 * SECOND).await;
+    assert_eq!(cluster.sessions(1).get("ada").await, Ok(Some("value".into())));
+    sleep(2 * SECOND).await;
+    assert_eq!(cluster.sessions(1).get("ada").await, Ok(None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_expired_value_is_not_read_through_a_slow_clock() {
+    let cluster = with_a_slow_clock().await;
+    cluster.sessions(1).put_with_ttl("ada", "value", 10 * SECOND).await.unwrap();
+    assert_eq!(cluster.sessions(3).get("ada").await, Ok(Some("value".into())));
+    sleep(Duration::from_millis(10_100)).await;
+    assert_eq!(cluster.sessions(3).get("ada").await, Ok(None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_that_a_slow_clock_makes_lose_is_not_acknowledged() {
+    let cluster = with_a_slow_clock().await;
+    cluster.sessions(1).put_with_ttl("ada", "value", 10 * SECOND).await.unwrap();
+    sleep(SECOND).await;
+    let slow = cluster.sessions(3);
+    for result in [slow.put_with_ttl("ada", "value", HOUR).await, slow.delete("ada").await] {
+        let error = result.unwrap_err();
+        assert!(error.to_string().contains("clock is 3600.0s behind"), "{error}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fast_clock_hides_no_value() {
+    let mut cluster = Cluster::new(3).await;
+    cluster.sessions(1).put_with_ttl("ada", "value", 60 * SECOND).await.unwrap();
+    cluster.leads.insert(3, HOUR);
+    cluster.stop(3).await;
+    cluster.start(3, Start::Join).await;
+    sleep(5 * SECOND).await;
+    assert_eq!(cluster.sessions(3).get("ada").await, Ok(Some("value".into())));
+}
+
+const HOUR: Duration = Duration::from_secs(3600);

@@ -86,4 +86,15 @@ async fn a_rejected_write_shows_that_the_other_clocks_were_set_back() {
     assert_eq!(healthy(&stores), [false, true, true]);
 }
 
+#[tokio::test(start_paused = true)]
+async fn expiry_follows_the_clocks_after_all_were_set_back() {
+    let (stores, offsets) = cluster(&Network::new(), [0; 3]).await;
+    names(&stores[0]).put_with_ttl("key", "value", 2 * NOTICED).await.unwrap();
+    for offset in &offsets {
+        offset.store(-3_600_000, Relaxed);
+    }
+    sleep(3 * NOTICED).await;
+    assert_eq!(names(&stores[0]).get("key").await, Ok(Some("value".into())));
+}
+
 const NOTICED: Duration = Duration::from_secs(3);

@@ -71,6 +71,30 @@ impl Ctx {
         Some(self.clock.time(self.now)?.since(self.peer_wall(peer)?))
     }
 
+    /// This node's wall clock, unless most members' clocks are more than `drift_max` ahead of it, or most are that far behind.
+    /// Then it is the median of the known clocks.
+    pub(crate) fn majority_wall(&self) -> Option<Time> {
+        let own = self.clock.time(self.now)?;
+        let peers = self.peers().into_iter().filter_map(|peer| self.peer_wall(peer));
+        let mut walls: Vec<Time> = peers.chain([own]).collect();
+        walls.sort_unstable();
+        let lower_median = walls[(walls.len() - 1) / 2];
+        let upper_median = walls[walls.len() / 2];
+        if own + self.config.drift_max < lower_median {
+            Some(lower_median)
+        } else if own > upper_median + self.config.drift_max {
+            Some(upper_median)
+        } else {
+            Some(own)
+        }
+    }
+
+    /// How far this node's wall clock is behind most members' clocks, if that is more than `drift_max`.
+    pub(crate) fn clock_lag(&self) -> Option<Duration> {
+        let lag = self.majority_wall()?.since(self.clock.time(self.now)?);
+        (!lag.is_zero()).then_some(lag)
+    }
+
     /// When a state transfer or storage scan that has just handled `bytes` may continue.
     pub(crate) fn throttle(&self, bytes: usize) -> Time {
         self.now + Duration::from_nanos(bytes as u64 * 1_000_000_000 / self.config.fill_bytes_per_second)

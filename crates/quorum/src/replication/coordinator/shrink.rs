@@ -34,11 +34,11 @@ pub(super) fn shrink(cx: &Ctx, pending: &Pending, record: &mut Record) -> bool {
     }
 }
 
-/// Whether a value has expired by this node's clock alone. The reader does not get it, but the replicas keep it, so that
-/// one wrong clock deletes nothing.
+/// Whether the reader does not get a value because it has expired. The replicas keep the value until this node's clock and most
+/// others agree, so that one wrong clock deletes nothing.
 pub(super) fn is_hidden(cx: &Ctx, record: &Record) -> bool {
     let Record::LastWriter(latest) = record else { return false };
-    latest.expires.is_some_and(|time| has_passed(cx, time) && !most_clocks_agree(cx, time))
+    latest.expires.is_some_and(|time| cx.majority_wall().is_some_and(|now| now >= time))
 }
 
 fn has_passed(cx: &Ctx, time: Time) -> bool {

@@ -58,7 +58,9 @@ impl Coordinator {
         };
         let stamp = Stamp { hybrid, store: cx.store };
         let dependencies = dependencies.without_latest();
-        let expires = context.ttl.as_deref().map(|ttl| hybrid.time() + *ttl);
+        // By a clock that is behind, the value could be expired before it is stored.
+        let written = || hybrid.time().max(cx.majority_wall().unwrap_or(hybrid.time()));
+        let expires = context.ttl.as_deref().map(|ttl| written() + *ttl);
         let record =
             Record::LastWriter(Latest { stamp, value: value.clone(), dependencies, expires }).encode();
         let context = Context { seen: Seen::Stamp(stamp), ..Context::default() };

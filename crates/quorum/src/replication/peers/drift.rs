@@ -46,6 +46,12 @@ impl Peers {
         if !cx.config.keyspaces.values().any(|keyspace| keyspace.manner == Manner::LastWriter) {
             return;
         }
+        // Expiry follows the others' clocks meanwhile, and those may have been set back too since the last handshake.
+        if cx.clock_lag().is_some() {
+            for peer in cx.peers() {
+                self.greet(cx, peer);
+            }
+        }
         let earlier = std::mem::take(&mut self.drift.behind);
         let mut compared = 0;
         let mut leads = Vec::new();

@@ -65,6 +65,10 @@ impl Fault {
                 put_counts(13, &[*acked, *needed], out);
                 put_duration(*ahead, out);
             }
+            Self::Operation(Error::ClockBehind { acked, needed, behind }) => {
+                put_counts(14, &[*acked, *needed], out);
+                put_duration(*behind, out);
+            }
             Self::Operation(
                 error @ (Error::Invalid { .. } | Error::Mismatch { .. } | Error::Unsupported { .. }),
             ) => {
@@ -91,6 +95,11 @@ impl Fault {
                 acked: read_count(reader)?,
                 needed: read_count(reader)?,
                 ahead: read_duration(reader)?,
+            },
+            14 => Error::ClockBehind {
+                acked: read_count(reader)?,
+                needed: read_count(reader)?,
+                behind: read_duration(reader)?,
             },
             _ => return Err(WireError::Field("error")),
         }))

@@ -121,6 +121,10 @@ fn responses_are_frozen() {
                 error(Error::Drift { acked: 1, needed: 2, ahead: Duration::from_nanos(3) }),
                 "05 00 0d 01000000 02000000 0300000000000000",
             ),
+            (
+                error(Error::ClockBehind { acked: 1, needed: 2, behind: Duration::from_nanos(3) }),
+                "05 00 0e 01000000 02000000 0300000000000000",
+            ),
         ],
     );
 }
