@@ -164,14 +164,15 @@ impl<T: Serialize + DeserializeOwned> Typed<LastWriter, T> {
         LastWriter(writer.handle.clone()).put(key, writer.encode(value)?).await
     }
 
-    /// Writes a value that expires after `ttl`.
+    /// Writes a value that expires after `ttl`. It is never stored in [bincode](Self#values-in-bincode).
     pub async fn put_with_ttl(
         &self,
         key: impl Into<Bytes>,
         value: &T,
         ttl: Duration,
     ) -> Result<(), StoreError> {
-        let writer = self.handle.0.writer(self.schema).await?;
+        // A rewrite of bincode would drop the expiry. Members that support expiry all read the other encoding.
+        let writer = self.handle.0.writer(self.schema).await?.without_bincode();
         LastWriter(writer.handle.clone()).put_with_ttl(key, writer.encode(value)?, ttl).await
     }
 

@@ -78,6 +78,13 @@ impl Store {
 }
 
 impl Writer {
+    /// Writes only self-describing values, even if the store holds that encoding off.
+    pub(super) fn without_bincode(mut self) -> Self {
+        self.encoding.is_self_describing = true;
+        self.allows_bincode = false;
+        self
+    }
+
     /// Returns bytes that decode again. A value that only bincode can store stays in bincode.
     pub(super) fn encode<T: Serialize + DeserializeOwned>(&self, value: &T) -> Result<Bytes, StoreError> {
         let bincode = || BINCODE.encode_complete(value).and_then(|bytes| checked::<T>(&BINCODE, bytes));
