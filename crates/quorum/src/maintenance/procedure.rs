@@ -304,7 +304,10 @@ impl Run {
 
 /// The peers with a setting that blocks state transfer.
 fn unfit(peers: &Peers) -> impl Iterator<Item = (NodeId, &'static str)> {
-    peers.mismatches().into_iter().filter(|(_, field)| ["cluster", "strategy", "keyspaces"].contains(field))
+    peers
+        .mismatches()
+        .into_iter()
+        .filter(|(_, field)| ["cluster", "release", "strategy", "keyspaces"].contains(field))
 }
 
 const RUNNING_MAX: usize = 64;

@@ -50,6 +50,8 @@ pub(crate) struct Maintenance {
     pub(crate) tombstones: TombstonePurge,
     pub(crate) repair: RecordRepair,
     pub(crate) cleanup: Cleanup,
+    /// Whether this process has met a stored set, map or counter, or a value with a time to live.
+    pub(crate) has_format_2: bool,
 }
 
 /// What a step of the scan means for state transfer.
@@ -79,6 +81,7 @@ impl Maintenance {
             tombstones: TombstonePurge::new(cx),
             repair: RecordRepair::default(),
             cleanup: Cleanup::default(),
+            has_format_2: false,
         }
     }
 
@@ -87,6 +90,7 @@ impl Maintenance {
         self.anti_entropy.changed(cx, key, before.version, after.version);
         if before.waste.is_some() || after.waste.is_some() {
             self.cleanup.changed(cx, key, after.waste);
+            self.has_format_2 = true;
         }
         if after.tombstone.is_some() {
             self.tombstones.add(cx, key, age);

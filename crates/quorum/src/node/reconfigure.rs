@@ -7,7 +7,7 @@ use crate::maintenance::state_transfer::{Mode, StateTransfer, send_losses};
 use crate::maintenance::storage_scan::Step;
 use crate::replication::context::metadata::Leftovers;
 use crate::replication::membership::{check_view, roster};
-use crate::replication::peers::Witness;
+use crate::replication::peers::{Witness, is_new_store_of_older_release};
 use crate::types::envelope::Hello;
 use crate::types::io::Event;
 use crate::types::message::{Epoch, Roster};
@@ -150,7 +150,9 @@ impl Node {
 
     /// Completes a handshake. A compatible peer may show that this node's storage is out of date.
     pub(super) fn hello_received(&mut self, from: NodeId, epoch: u64, hello: &Hello) {
-        if !self.peers.hello_received(&mut self.cx, from, epoch, hello) {
+        let is_too_old =
+            self.maintenance.has_format_2 && is_new_store_of_older_release(&self.cx, from, hello);
+        if !self.peers.hello_received(&mut self.cx, from, epoch, hello, is_too_old.then_some("release")) {
             return;
         }
         if let Some(generation) = self.peers.detect_rollback(&mut self.cx, from, hello) {

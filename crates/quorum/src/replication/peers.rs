@@ -24,6 +24,7 @@ use quorate_storage::io::Urgency;
 use xxhash_rust::xxh3::xxh3_64;
 
 use self::encoding::Encoding;
+pub(crate) use self::features::is_new_store_of_older_release;
 use self::flight::{Flight, Transfer};
 pub(crate) use self::marks::Marks;
 use crate::replication::context::Ctx;
@@ -378,12 +379,21 @@ impl Peers {
     }
 
     /// Compares settings with a peer and answers it. Returns whether the two nodes are compatible.
-    pub(crate) fn hello_received(&mut self, cx: &mut Ctx, from: NodeId, epoch: u64, theirs: &Hello) -> bool {
+    ///
+    /// `objection` is a reason to reject the peer that the two hellos do not show.
+    pub(crate) fn hello_received(
+        &mut self,
+        cx: &mut Ctx,
+        from: NodeId,
+        epoch: u64,
+        theirs: &Hello,
+        objection: Option<&'static str>,
+    ) -> bool {
         let ours = self.hello(cx, from);
         // A node that has a view from its configuration is about to get the plan.
         let lacks_plan = ours.view == theirs.view && ours.has_plan() != theirs.has_plan();
         let is_same_epoch = epoch == cx.view.epoch && !lacks_plan;
-        let conflict = ours.conflict(theirs, is_same_epoch);
+        let conflict = ours.conflict(theirs, is_same_epoch).or(objection);
         let mismatch = conflict.or_else(|| ours.difference(theirs));
         let link = self.links.entry(from).or_default();
         let verified = State::Verified(theirs.store);

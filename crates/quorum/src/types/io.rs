@@ -270,7 +270,8 @@ pub enum Event {
     Mismatch {
         /// The peer.
         peer: NodeId,
-        /// The [`Config`](crate::Config) field, or `"cluster"` if the peer's storage belongs to another cluster.
+        /// The [`Config`](crate::Config) field, or `"cluster"` if the peer's storage belongs to another cluster. It is
+        /// `"release"` if the peer has new storage and runs release 0.1.3 or older, which cannot read this node's records.
         field: &'static str,
         /// Whether the two nodes refuse to work together. They do for `"cluster"`, `"view"` and `"strategy"`.
         is_rejected: bool,

@@ -39,6 +39,8 @@ struct Cluster {
     stores: BTreeMap<u64, Store>,
     /// How far each node's clock is ahead.
     leads: BTreeMap<u64, Duration>,
+    /// Whether the nodes have the keyspaces of sets, maps and counters.
+    has_data_types: bool,
 }
 
 /// A wall clock that follows Tokio's paused clock.
@@ -63,6 +65,7 @@ impl Cluster {
             disks: BTreeMap::new(),
             stores: BTreeMap::new(),
             leads: BTreeMap::new(),
+            has_data_types: true,
         }
     }
 
@@ -86,10 +89,14 @@ impl Cluster {
         config.start = start;
         config.tombstones_after = self.grace;
         config.hints.life = GRACE / 4;
+        if self.has_data_types {
+            config.keyspaces.extend([
+                (CARTS, Keyspace::SET),
+                (ORDERS, Keyspace::MAP),
+                (VIEWS, Keyspace::COUNTER),
+            ]);
+        }
         config
-            .keyspace(CARTS, Keyspace::SET)
-            .keyspace(ORDERS, Keyspace::MAP)
-            .keyspace(VIEWS, Keyspace::COUNTER)
             .keyspace(SESSIONS, Keyspace::LAST_WRITER)
             .keyspace("notes".into(), Keyspace::CAUSAL)
             .keyspace("flags".into(), Keyspace::REGISTER)

@@ -40,6 +40,37 @@ async fn new_features_wait_until_all_members_have_them_and_then_outlast_a_partit
     assert_eq!(views.get("home").await, Ok(2));
 }
 
+#[tokio::test(start_paused = true)]
+async fn an_older_release_joins_only_until_a_new_record_exists() {
+    let mut cluster = Cluster::stopped(3);
+    cluster.has_data_types = false;
+    for node in 1..=3 {
+        cluster.start(node, Start::Found).await;
+    }
+    cluster.ready().await;
+    start_older(&mut cluster, 4).await;
+    cluster.store(1).add_node(4).await.unwrap();
+    cluster.store(1).remove_node(4).await.unwrap();
+    cluster.stop(4).await;
+
+    cluster.sessions(1).put_with_ttl("ada", "value", 3600 * SECOND).await.unwrap();
+    start_older(&mut cluster, 5).await;
+    assert!(cluster.store(5).add_node(5).await.is_err());
+    let error = cluster.store(1).add_node(5).await.unwrap_err();
+    assert!(error.to_string().contains("disagree on `release`"), "{error}");
+    assert_eq!(cluster.store(1).view().nodes().len(), 3);
+
+    cluster.stop(5).await;
+    cluster.start(5, Start::Join).await;
+    cluster.store(5).add_node(5).await.unwrap();
+}
+
+/// Starts a node that is not in the view.
+async fn start_older(cluster: &mut Cluster, node: u64) {
+    let transport = Arc::new(Older(cluster.network.join(NodeId::new(node))));
+    cluster.start_on(transport, cluster.config(node, Start::Join)).await;
+}
+
 /// Ends each hello where release 0.1.3 does.
 struct Older(MemoryTransport);
 

@@ -7,7 +7,7 @@ use quorate_core::NodeId;
 
 use super::Peers;
 use crate::replication::context::Ctx;
-use crate::types::envelope::Support;
+use crate::types::envelope::{Hello, Support};
 use crate::types::io::STATE_FEATURES;
 
 impl Peers {
@@ -59,4 +59,11 @@ impl Peers {
         let mut peers = members.map(|member| member.node).filter(|node| *node != cx.config.node);
         peers.find(|peer| self.links.get(peer).and_then(|link| link.features) == support)
     }
+}
+
+/// Whether a peer would take over keys without their records of format 2, because it cannot read those.
+///
+/// A store that the roster lists gets no state transfer, and a removed one must still be able to hand its records over.
+pub(crate) fn is_new_store_of_older_release(cx: &Ctx, peer: NodeId, hello: &Hello) -> bool {
+    hello.features == Support::Lacking && cx.roster.known(peer).is_none_or(|(_, store)| store != hello.store)
 }
