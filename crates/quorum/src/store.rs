@@ -52,6 +52,7 @@ use quorate_driver::handle::{Events, Observer, Replicated, Stop, Unhealthy, Unsa
 use quorate_driver::{Driver, Error as DriverError};
 use quorate_storage::KeyspaceId;
 use quorate_storage::internal::driver::stop_checks::Mailbox;
+use quorate_storage::internal::keyspace_names;
 use tokio::sync::{oneshot, watch};
 
 use self::commands::Command;
@@ -234,10 +235,10 @@ impl StoreError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum KeyspaceError {
     /// The keyspace is not configured.
-    #[error("{0} is not configured; add it with `Config::keyspace` on all nodes")]
+    #[error("{} is not configured; add it with `Config::keyspace` on all nodes", keyspace_names::describe(*.0))]
     Unknown(KeyspaceId),
     /// The keyspace has a different consistency mode or data type. Sets, maps and counters count as causal.
-    #[error("{keyspace} {}", describe_mismatch(*wanted, *manner))]
+    #[error("{} {}", keyspace_names::describe(*keyspace), describe_mismatch(*wanted, *manner))]
     Manner {
         /// The keyspace.
         keyspace: KeyspaceId,

@@ -6,6 +6,7 @@ pub mod config;
 #[cfg(feature = "driver")]
 pub mod driver;
 pub mod keys;
+pub mod keyspace_names;
 #[cfg(feature = "leaders")]
 pub mod outbox;
 pub mod owner;

@@ -45,10 +45,12 @@ impl KeyspaceId {
     }
 }
 
-/// As [`KeyspaceId::from_name`].
+/// As [`KeyspaceId::from_name`]. The process also remembers up to 256 such names, which errors show in place of the number.
 impl From<&str> for KeyspaceId {
     fn from(name: &str) -> Self {
-        Self::from_name(name)
+        let keyspace = Self::from_name(name);
+        crate::internal::keyspace_names::remember(keyspace, name);
+        keyspace
     }
 }
 

@@ -24,8 +24,7 @@ impl Server {
 
     async fn respond(&self, request: Request, within: Duration) -> Result<Response, Fault> {
         let store = Store(self.store.get().and_then(Weak::upgrade).ok_or(Fault::NotRunning)?);
-        let check =
-            |keyspace, kind| store.check(keyspace, kind).map_err(|error| Fault::Rejected(error.to_string()));
+        let check = |keyspace, kind| store.check(keyspace, kind).map_err(Fault::from);
         match request {
             Request::Members => {
                 // The answer comes from the node's task, so a stalled node gives none.

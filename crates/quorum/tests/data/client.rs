@@ -94,7 +94,7 @@ async fn a_wrong_keyspace_or_seed_is_a_clear_error() {
     let client = cluster.client("memory:1");
     let started = Instant::now();
     let error = client.set("cart").add("ada", "book").await.unwrap_err();
-    assert!(error.to_string().contains("is not configured"), "{error}");
+    assert!(error.to_string().contains(r#"keyspace "cart" is not configured"#), "{error}");
     assert_eq!(error.outcome(), Outcome::NotDone);
     let error = client.counter("carts").get("ada").await.unwrap_err();
     assert!(error.to_string().contains("another data type"), "{error}");

@@ -74,7 +74,8 @@ async fn a_keyspace_keeps_its_data_type() {
     let mut cluster = Cluster::new(3).await;
     assert!(cluster.store(1).counter(CARTS).unwrap_err().to_string().contains("another data type"));
     assert!(cluster.store(1).causal(CARTS).is_err());
-    assert!(cluster.store(1).set("notes").is_err());
+    let error = cluster.store(1).set("notes").unwrap_err();
+    assert!(error.to_string().starts_with(r#"keyspace "notes" has another data type"#), "{error}");
 
     cluster.store(1).set(CARTS).unwrap().add("ada", "book").await.unwrap();
     cluster.stop(1).await;

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::protocol::{Fault, Request, Response};
 use super::{ClientError, Connection};
-use crate::store::StoreError;
+use crate::store::{KeyspaceError, StoreError};
 use crate::types::error::Error;
 use crate::types::session::Token;
 
@@ -104,6 +104,9 @@ fn to_error(fault: Fault, node: NodeId, needed: Access) -> StoreError {
         Fault::Stopped => StoreError::Stopped,
         Fault::Denied => ClientError::Denied { needed }.into(),
         Fault::Rejected(reason) => ClientError::Rejected { node, reason }.into(),
+        Fault::UnknownKeyspace(keyspace) => {
+            ClientError::Rejected { node, reason: KeyspaceError::Unknown(keyspace).to_string() }.into()
+        }
     }
 }
 

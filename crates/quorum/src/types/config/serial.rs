@@ -91,7 +91,7 @@ mod keyspaces {
         fn visit_str<E: Error>(self, text: &str) -> Result<KeyspaceId, E> {
             match text.parse() {
                 Ok(id) => self.visit_i64(id),
-                Err(_) => Ok(KeyspaceId::from_name(text)),
+                Err(_) => Ok(text.into()),
             }
         }
     }

@@ -2,12 +2,13 @@
 
 use bytes::{BufMut, BytesMut};
 use quorate_core::Outcome;
+use quorate_storage::KeyspaceId;
 use quorate_storage::error::WireError;
 use quorate_storage::internal::wire::Reader;
 
 use super::operation::{put_count, put_duration, read_count, read_duration};
 use super::{put_text, read_text};
-use crate::store::StoreError;
+use crate::store::{KeyspaceError, StoreError};
 use crate::types::error::Error;
 use crate::types::wire::{decode_refusal, put_refusal};
 
@@ -20,6 +21,8 @@ pub(crate) enum Fault {
     Denied,
     /// The text of an error that has had no effect.
     Rejected(String),
+    /// The client writes the text, because only it knows the name of a misspelled keyspace.
+    UnknownKeyspace(KeyspaceId),
 }
 
 impl Fault {
@@ -35,7 +38,7 @@ impl Fault {
                     | Error::Behind
             ),
             Self::NotRunning | Self::Stopped => true,
-            Self::Denied | Self::Rejected(_) => false,
+            Self::Denied | Self::Rejected(_) | Self::UnknownKeyspace(_) => false,
         }
     }
 
@@ -47,6 +50,10 @@ impl Fault {
             Self::Rejected(reason) => {
                 out.put_u8(4);
                 put_text(reason, out);
+            }
+            Self::UnknownKeyspace(keyspace) => {
+                out.put_u8(15);
+                out.put_u32_le(keyspace.get());
             }
             Self::Operation(Error::Unavailable { alive, needed }) => put_counts(5, &[*alive, *needed], out),
             Self::Operation(Error::Indeterminate { acked, needed }) => put_counts(6, &[*acked, *needed], out),
@@ -101,6 +108,7 @@ impl Fault {
                 needed: read_count(reader)?,
                 behind: read_duration(reader)?,
             },
+            15 => return Ok(Self::UnknownKeyspace(KeyspaceId::new(reader.u32()?))),
             _ => return Err(WireError::Field("error")),
         }))
     }
@@ -113,6 +121,15 @@ impl From<StoreError> for Fault {
             StoreError::NotRunning => Self::NotRunning,
             error if error.outcome() == Outcome::NotDone => Self::Rejected(error.to_string()),
             _ => Self::Stopped,
+        }
+    }
+}
+
+impl From<KeyspaceError> for Fault {
+    fn from(error: KeyspaceError) -> Self {
+        match error {
+            KeyspaceError::Unknown(keyspace) => Self::UnknownKeyspace(keyspace),
+            KeyspaceError::Manner { .. } => Self::Rejected(error.to_string()),
         }
     }
 }

@@ -108,6 +108,7 @@ fn responses_are_frozen() {
             (failed(Fault::NotRunning), "05 00 01"),
             (failed(Fault::Stopped), "05 00 02"),
             (failed(Fault::Denied), "05 00 03"),
+            (failed(Fault::UnknownKeyspace(KeyspaceId::new(7))), "05 00 0f 07000000"),
             (failed(Fault::Rejected("a".into())), "05 00 04 01000000 61"),
             (error(Error::Unavailable { alive: 1, needed: 2 }), "05 00 05 01000000 02000000"),
             (error(Error::Indeterminate { acked: 1, needed: 2 }), "05 00 06 01000000 02000000"),
