@@ -49,7 +49,9 @@ pub(super) async fn download_all(
                     problems.insert(node, NOT_CAUGHT_UP.to_owned());
                 }
             }
-            Err(error) => drop(problems.insert(node, error.to_string())),
+            Err(error) => {
+                problems.insert(node, error.to_string());
+            }
         }
     }
     files.sort_by_key(|file| file.node);

@@ -145,7 +145,9 @@ impl Admin {
                     let result = bounded(deadline, self.meet(&address)).await;
                     (address, result)
                 })),
-                Err(miss) => drop(misses.insert(name.clone(), miss)),
+                Err(miss) => {
+                    misses.insert(name.clone(), miss);
+                }
             }
         }
         let mut best: Option<Contact<'_>> = None;
@@ -157,7 +159,9 @@ impl Admin {
                         best = Some(contact);
                     }
                 }
-                Err(miss) => drop(misses.insert(address, miss)),
+                Err(miss) => {
+                    misses.insert(address, miss);
+                }
             }
         }
         best

@@ -109,7 +109,7 @@ fn local_time(cx: &Ctx, wall: Time) -> Option<Time> {
     Some(cx.now + wall.since(cx.clock.time(cx.now)?))
 }
 
-/// The time of the cleanups that the sweep has found.
+/// The due time of the cleanups that the sweep has found, which sorts them first.
 const OVERDUE: Time = Time::ZERO;
 /// Lets the write that caused a cleanup reach the other replicas first.
 const DELAY: Duration = Duration::from_secs(1);

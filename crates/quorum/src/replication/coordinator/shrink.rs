@@ -64,8 +64,8 @@ fn lowest_generation(pending: &Pending) -> u32 {
     let Phase::Read { replies, .. } = &pending.phase else { return 0 };
     let generation = |reply: &ReadResult| {
         // A replica that has sent a digest has the record of another one.
-        let same = replies.iter().filter(|(_, other)| other.digest == reply.digest);
-        match same.filter_map(|(_, other)| other.record.as_deref()).next() {
+        let mut same = replies.iter().filter(|(_, other)| other.digest == reply.digest);
+        match same.find_map(|(_, other)| other.record.as_deref()) {
             Some((Record::Crdt(state), _)) => state.generation(),
             _ => 0,
         }

@@ -1,3 +1,5 @@
+//! The handle for counters.
+
 use std::time::Duration;
 
 use bytes::Bytes;

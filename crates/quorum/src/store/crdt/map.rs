@@ -1,3 +1,5 @@
+//! The handle for observed-remove maps.
+
 use std::time::Duration;
 
 use bytes::Bytes;

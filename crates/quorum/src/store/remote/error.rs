@@ -1,3 +1,5 @@
+//! The errors between a client and a node.
+
 use quorate_core::{NodeId, Outcome};
 use quorate_storage::error::WireError;
 use quorate_transport::{Access, CallError};

@@ -43,6 +43,7 @@ struct Node {
     chosen: u64,
 }
 
+/// What a probe starts from. A seed resolves to addresses, and an address is dialed to find its node.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Target {
     Seed(String),
@@ -50,8 +51,10 @@ enum Target {
     Node(NodeId),
 }
 
+/// Why a probe has failed.
 struct Failure {
     reason: String,
+    /// Whether another probe would fail in the same way, as after a wrong secret.
     is_final: bool,
 }
 
@@ -121,7 +124,7 @@ impl Nodes {
     fn search(self: &Arc<Self>, state: &mut State, now: Instant) {
         state.searched = Some(now);
         if let Some(failure) = &mut state.failure {
-            // It stays as the text of an error, until a probe of this search ends.
+            // Marking the last search's failure as final lets any failure of this search replace it.
             failure.is_final = true;
         }
         let State { known, addresses, .. } = &mut *state;
@@ -150,7 +153,11 @@ impl Nodes {
             let mut state = nodes.lock();
             state.probing.remove(&target);
             match result {
-                Ok(further) => further.into_iter().for_each(|target| nodes.start_probe(&mut state, target)),
+                Ok(found) => {
+                    for target in found {
+                        nodes.start_probe(&mut state, target);
+                    }
+                }
                 Err(failure) => state.probe_failed(&target, failure),
             }
             nodes.probe_ended.notify_waiters();

@@ -96,6 +96,7 @@ impl State {
         let unseen: Vec<(Dot, Entry)> = unseen.map(|(dot, entry)| (*dot, entry.clone())).collect();
         self.entries.retain(|dot, _| other.entries.contains_key(dot) || !other.has_seen(*dot));
         self.entries.extend(unseen);
+        // Only its writer changes a sum, so the side that has more of the writer's updates has the newer sum.
         for (writer, count) in other.clock.iter() {
             if count > self.clock.get(writer) {
                 self.sums.insert(writer, other.sum_of(writer));
