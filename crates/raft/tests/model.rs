@@ -21,6 +21,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::{BootId, Core, Fingerprint, NodeId, StoreId, Time};
 use quorate_raft::engine::{EngineInput, EngineOutput, Envelope};
+use quorate_raft::status::Status;
 use quorate_raft::{
     Config, Entry, EntryId, EntryPayload, HardState, Index, Input, Output, Payload, ProposalId, Recovered,
     RoleKind, Term, TermRun, Write, wire,
@@ -300,14 +301,16 @@ fn logs_match(scene: &Scene<'_, Replica, History>) -> Result<(), String> {
 ///
 /// A node's term only grows. Within a term, its log, its commit index and its followers' match indexes only grow, and
 /// its vote is fixed. A request whose reply reports the log's length does not qualify, because that reply changes.
+/// Neither does a request to an engine that leads or may come to lead, because a leader's headers report the match index.
 fn lasts(replica: &Replica, envelope: &Envelope, last_term: Term) -> bool {
     let message = envelope.message().expect("control messages are lost");
-    let term = replica.raft.status().term;
+    let Status { term, role, .. } = replica.raft.status();
+    let may_report_match = matches!(replica.raft, AnyCore::Engine(_)) && role != RoleKind::Follower;
     match &message.payload {
         Payload::VoteReply { .. } | Payload::AppendAccepted { .. } | Payload::Commit { .. } => {
             message.term <= term
         }
-        Payload::Vote { .. } => message.term == term || term == last_term,
+        Payload::Vote { .. } => !may_report_match && (message.term == term || term == last_term),
         Payload::Append { .. } => message.term == term,
         _ => message.term < term && !matches!(message.payload, Payload::Heartbeat { .. }),
     }
