@@ -47,14 +47,23 @@ impl Context<'_> {
 struct Call {
     id: u64,
     request: AdminRequest,
+    /// A random number that a change writes into the configuration, by which the call recognizes its own effect.
     token: u64,
     began: Time,
     /// Reports for earlier queries are older than the call.
     first_query: u64,
     /// The latest request to the leader. Once there is one, a timeout has an unknown outcome.
     sent: Option<Control>,
-    /// The new members that were greeted, and until when their answers are awaited.
-    greeted: Option<(Vec<NodeId>, Time)>,
+    greeting: Option<Greeting>,
+}
+
+/// The hellos to the members that a change adds.
+#[derive(Clone, Debug)]
+struct Greeting {
+    /// The nodes that have not answered.
+    silent: Vec<NodeId>,
+    /// Until when their answers are awaited.
+    until: Time,
 }
 
 #[expect(clippy::large_enum_variant, reason = "it is never stored")]
@@ -66,9 +75,25 @@ enum Step {
 
 impl Call {
     fn is_greeting(&self, node: NodeId) -> bool {
-        self.sent.is_none() && self.greeted.as_ref().is_some_and(|(nodes, _)| nodes.contains(&node))
+        self.sent.is_none() && self.greeting.as_ref().is_some_and(|greeting| greeting.silent.contains(&node))
     }
 
+    /// Like [`step`](Self::step), but checks the new members before a change is first sent.
+    fn checked_step(
+        &self,
+        state: &State,
+        versions: &Versions,
+        report: &Report,
+        leader: NodeId,
+    ) -> Result<Step, AdminError> {
+        let step = self.step(state, versions, report, leader)?;
+        if let (Step::Send(Control::Configure(next)), None) = (&step, &self.sent) {
+            versions::check_new_members(state, next)?;
+        }
+        Ok(step)
+    }
+
+    /// What a leader's report means for this call.
     fn step(
         &self,
         state: &State,
@@ -123,7 +148,10 @@ impl Call {
     fn change_step(&self, change: &Change, report: &Report, bytes_max: usize) -> Result<Step, AdminError> {
         let committed = &report.configuration;
         if committed.changes.contains(&self.token) {
-            return change.result(committed).map_or(Ok(Step::Wait), |result| result.map(|()| Step::Done));
+            return match change.result(committed) {
+                Some(result) => result.map(|()| Step::Done),
+                None => Ok(Step::Wait),
+            };
         }
         if let Some(Control::Configure(sent)) = &self.sent {
             if committed.version <= sent.version {
@@ -144,6 +172,7 @@ impl Call {
     }
 }
 
+/// Whether so many changes have followed that the configuration no longer shows if the one that was sent is among them.
 fn may_have_dropped_token(committed: &Configuration, sent: &Configuration) -> bool {
     committed.changes.len() >= Change::TOKENS_KEPT && !sent.changes.contains(&committed.changes[0])
 }
@@ -184,10 +213,11 @@ impl Admin {
         }
         let token = state.unique();
         let first_query = self.sequence + 1;
-        self.calls.push(Call { id, request, token, began: state.now, first_query, sent, greeted: None });
+        self.calls.push(Call { id, request, token, began: state.now, first_query, sent, greeting: None });
         self.poll_at(state.now);
     }
 
+    /// Answers the calls that need no report or are overdue, and asks the leader for a report for the others.
     pub(super) fn poll(&mut self, state: &mut State, context: &mut Context<'_>) {
         if self.deadline().is_none_or(|deadline| deadline > state.now) {
             return;
@@ -249,7 +279,10 @@ impl Admin {
             AdminRequest::CommitVersion(_) if state.leader().is_some() => state.config.change_timeout,
             _ => state.config.proposal_timeout,
         };
-        (state.now.since(call.began) >= timeout).then(|| match state.problem() {
+        if state.now.since(call.began) < timeout {
+            return None;
+        }
+        Some(match state.problem() {
             _ if call.sent.is_some() => Err(AdminError::TimedOut),
             Some(problem) => Err(AdminError::Misconfigured(problem)),
             None if format_1 => Err(AdminError::NotUpgraded),
@@ -266,15 +299,12 @@ impl Admin {
         report: &Report,
     ) {
         for mut call in std::mem::take(&mut self.calls) {
-            let step =
-                (sequence >= call.first_query).then(|| call.step(state, context.versions, report, leader));
-            let checked = |step| match &step {
-                Step::Send(Control::Configure(next)) if call.sent.is_none() => {
-                    versions::check_new_members(state, next).map(|()| step)
-                }
-                _ => Ok(step),
+            let step = if sequence >= call.first_query {
+                call.checked_step(state, context.versions, report, leader)
+            } else {
+                Ok(Step::Wait)
             };
-            match step.unwrap_or(Ok(Step::Wait)).and_then(checked) {
+            match step {
                 Ok(Step::Wait) => self.calls.push(call),
                 // The report proves that no earlier request of this call can still take effect.
                 Ok(Step::Send(Control::Configure(next)))
@@ -287,7 +317,8 @@ impl Admin {
                 Ok(Step::Send(Control::Configure(next)))
                     if self.must_greet(state, &mut call, report, &next) =>
                 {
-                    let nodes = call.greeted.clone().unwrap_or_default().0;
+                    let nodes =
+                        call.greeting.as_ref().map(|greeting| greeting.silent.clone()).unwrap_or_default();
                     self.calls.push(call);
                     for node in nodes {
                         let address = next.members.get(node).map_or("", |member| &member.address);
@@ -331,9 +362,9 @@ impl Admin {
             next.members.keys().copied().filter(|node| is_new(node) && state.recent_hello(*node).is_none());
         let until = (state.now + state.config.election_timeout_max)
             .min(call.began + state.config.proposal_timeout.mul_f32(0.9));
-        let (nodes, until) = call.greeted.get_or_insert((Vec::new(), until));
-        *nodes = silent.collect();
-        call.sent.is_none() && !nodes.is_empty() && state.now < *until
+        let greeting = call.greeting.get_or_insert(Greeting { silent: Vec::new(), until });
+        greeting.silent = silent.collect();
+        call.sent.is_none() && !greeting.silent.is_empty() && state.now < greeting.until
     }
 
     /// Refuses the changes that would add a node of an unrelated cluster.

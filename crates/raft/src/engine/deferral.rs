@@ -31,8 +31,8 @@ impl Engine {
         } else {
             persisted &= state.role() == RoleKind::Follower && state.log.stable() > 0;
         }
-        let flags = [(APPLIED, applied), (PERSISTED, persisted), (ACCEPTED, accepted)];
-        flags.into_iter().fold(commit << FLAG_BITS, |key, (flag, is_set)| key | (flag * u64::from(is_set)))
+        let flag = |bit: u64, is_set: bool| if is_set { bit } else { 0 };
+        (commit << FLAG_BITS) | flag(APPLIED, applied) | flag(PERSISTED, persisted) | flag(ACCEPTED, accepted)
     }
 
     /// Takes the follower's acknowledgement of this write, if nothing else waits for the disk. The caller may send it
@@ -55,7 +55,10 @@ pub(crate) fn is_deferred(input: &EngineInput, key: u64) -> bool {
     }
 }
 
+/// `Input::Applied` can wait.
 const APPLIED: u64 = 1;
+/// `Input::Persisted` can wait.
 const PERSISTED: u64 = 2;
+/// An acknowledgement of committed entries can wait.
 const ACCEPTED: u64 = 4;
 const FLAG_BITS: u32 = 3;

@@ -30,8 +30,12 @@ impl Engine {
         let configured = transport.local().cluster;
         self.parts.handshake.cluster_name = configured.is_named().then_some(configured);
         let configured = transport.adopted_cluster().unwrap_or(configured);
-        let other = self.state.identity().name.filter(|stored| *stored != configured);
-        other.map_or(Ok(()), |stored| Err(Misconfiguration::WrongCluster { stored, configured }))
+        match self.state.identity().name {
+            Some(stored) if stored != configured => {
+                Err(Misconfiguration::WrongCluster { stored, configured })
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Has the peers' stop checks count this node as unhealthy, for a reason that only its seed task knows.

@@ -1,3 +1,5 @@
+//! The events that a node emits, for logs and metrics.
+
 use std::time::Duration;
 
 use quorate_core::{NodeId, StoreId};

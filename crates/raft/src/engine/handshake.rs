@@ -263,6 +263,7 @@ impl Handshake {
     }
 }
 
+/// Hellos exist from format 2 on.
 pub(super) fn is_enabled(state: &State) -> bool {
     state.config.format_version >= 2 || state.identity().instance.is_some()
 }
@@ -349,6 +350,7 @@ fn own_hello(
     }
 }
 
+/// Reports that no leader can be elected, if half of the voters have come back with other disks.
 fn check_for_lost_majority(state: &mut State) {
     let current = state.configuration();
     if state.leader().is_some() || current.is_format_1() {
@@ -365,6 +367,7 @@ fn check_for_lost_majority(state: &mut State) {
         state.recent_hello(node).is_some_and(|hello| is_informed || hello.version == 0)
             && state.contacts.get(node).is_some_and(|contact| !current.binds(voters, node, contact.store))
     };
+    // In a joint configuration, the loss of either majority is enough.
     let lost = [&current.voters, &current.outgoing].into_iter().find_map(|voters| {
         let wiped = Vec::from_iter(voters.keys().copied().filter(|node| is_wiped(voters, *node)));
         (2 * wiped.len() >= voters.len().max(1)).then_some(wiped)

@@ -37,12 +37,14 @@ pub(super) struct Proposals {
     /// Sent to the leader, by sequence number. Their indexes are not known yet.
     forwarded: BTreeMap<u64, Forwarded>,
     /// In the log, sorted by index and term.
-    appended: VecDeque<((Index, Term), Ticket)>,
+    appended: VecDeque<((Index, Term), Call)>,
     waiting_bytes: usize,
+    /// The number of proposals in all stages.
     count: usize,
+    /// The number of the latest forward.
     sequence: u64,
-    /// The next check for timeouts.
-    sweep: Option<Time>,
+
+    next_timeout_check: Option<Time>,
     /// Nothing is forwarded before this time, or before the next term.
     paused: Option<Time>,
     /// The leader waits to hear that no forward is in flight.
@@ -55,13 +57,14 @@ pub(super) struct Proposals {
     received: BTreeMap<(NodeId, BootId), u64>,
 }
 
+/// A proposal whose caller waits.
 #[derive(Clone, Copy, Debug)]
-struct Ticket {
+struct Call {
     id: ProposalId,
     deadline: Time,
 }
 
-impl Ticket {
+impl Call {
     fn has_waited(&self, state: &State, time: Duration) -> bool {
         self.deadline + time <= state.now + state.config.proposal_timeout
     }
@@ -69,7 +72,7 @@ impl Ticket {
 
 #[derive(Clone, Debug)]
 struct Waiting {
-    ticket: Ticket,
+    call: Call,
     command: Bytes,
 }
 
@@ -78,7 +81,7 @@ struct Forwarded {
     bytes: usize,
     term: Term,
     /// In the order of the commands; `None` where one has timed out meanwhile.
-    tickets: Vec<Option<Ticket>>,
+    calls: Vec<Option<Call>>,
 }
 
 /// The commands that another node's process has forwarded to this leader.
@@ -91,27 +94,26 @@ pub(super) struct Forward {
 
 impl Proposals {
     pub(super) fn deadline(&self) -> Option<Time> {
-        super::earliest([self.sweep, self.paused])
+        super::earliest([self.next_timeout_check, self.paused])
     }
 
     /// Whether the leader has left a forward unanswered for an election timeout.
     pub(super) fn awaits_leader(&self, state: &State) -> bool {
-        self.oldest_forwarded()
-            .is_some_and(|ticket| ticket.has_waited(state, state.config.election_timeout_max))
+        self.oldest_forwarded().is_some_and(|call| call.has_waited(state, state.config.election_timeout_max))
     }
 
     /// Whether proposals have only timed out of late, and the next one is slow too. The cause may have changed meanwhile.
     #[inline]
     pub(super) fn keep_timing_out(&self, state: &State) -> bool {
-        let waiting = || self.waiting.front().map(|waiting| &waiting.ticket);
-        let appended = || self.appended.front().map(|(_, ticket)| ticket);
-        let is_slow = |ticket: &Ticket| ticket.has_waited(state, state.config.election_timeout_min);
+        let waiting = || self.waiting.front().map(|waiting| &waiting.call);
+        let appended = || self.appended.front().map(|(_, call)| call);
+        let is_slow = |call: &Call| call.has_waited(state, state.config.election_timeout_min);
         self.has_timed_out
             && [waiting(), self.oldest_forwarded(), appended()].into_iter().flatten().any(is_slow)
     }
 
-    fn oldest_forwarded(&self) -> Option<&Ticket> {
-        self.forwarded.values().flat_map(|forwarded| &forwarded.tickets).flatten().next()
+    fn oldest_forwarded(&self) -> Option<&Call> {
+        self.forwarded.values().flat_map(|forwarded| &forwarded.calls).flatten().next()
     }
 
     /// Holds proposals back for a leadership transfer.
@@ -127,14 +129,14 @@ impl Proposals {
     }
 
     /// Records where a proposal is in the log. Returns the one that was recorded there before.
-    fn place(&mut self, at: (Index, Term), ticket: Ticket) -> Option<Ticket> {
+    fn place(&mut self, at: (Index, Term), call: Call) -> Option<Call> {
         if self.appended.back().is_none_or(|(last, _)| *last < at) {
-            self.appended.push_back((at, ticket));
+            self.appended.push_back((at, call));
             return None;
         }
         match self.appended.binary_search_by_key(&at, |(other, _)| *other) {
-            Ok(position) => return Some(std::mem::replace(&mut self.appended[position].1, ticket)),
-            Err(position) => self.appended.insert(position, (at, ticket)),
+            Ok(position) => return Some(std::mem::replace(&mut self.appended[position].1, call)),
+            Err(position) => self.appended.insert(position, (at, call)),
         }
         None
     }
@@ -145,6 +147,7 @@ impl Proposals {
             || self.forwarded.values().map(|forward| forward.bytes).sum::<usize>() >= FORWARD_BYTES_MAX
     }
 
+    /// Queues a proposal, or fails it at once if it exceeds a limit.
     pub(super) fn propose(
         &mut self,
         state: &mut State,
@@ -157,10 +160,16 @@ impl Proposals {
         if versions.marks_commands(state) {
             command = mark_as_newer(command);
         }
-        let stored = conditions.is_none().then(|| (command.len(), self.entry_bytes_max(state)));
-        let mut limits = [(counted, state.config.command_bytes_max)].into_iter().chain(stored);
-        if let Some((len, max)) = limits.find(|(len, max)| len > max) {
-            let error = ProposeError::TooLarge { len, max };
+        let max = state.config.command_bytes_max;
+        if counted > max {
+            return state
+                .outbox
+                .push(Output::ProposalFailed { id, error: ProposeError::TooLarge { len: counted, max } });
+        }
+        // The stored size of a command with conditions is checked once its encoding is chosen.
+        let max = self.entry_bytes_max(state);
+        if conditions.is_none() && command.len() > max {
+            let error = ProposeError::TooLarge { len: command.len(), max };
             return state.outbox.push(Output::ProposalFailed { id, error });
         }
         if self.count >= state.config.proposals_max {
@@ -175,10 +184,12 @@ impl Proposals {
         self.waiting_bytes = waiting_bytes;
         let deadline = state.now + state.config.proposal_timeout;
         self.count += 1;
-        self.undecided.extend(conditions.map(|conditions| (id, conditions)));
-        self.waiting.push_back(Waiting { ticket: Ticket { id, deadline }, command });
+        if let Some(conditions) = conditions {
+            self.undecided.insert(id, conditions);
+        }
+        self.waiting.push_back(Waiting { call: Call { id, deadline }, command });
         // One timer serves all proposals, to within a sixteenth of the timeout.
-        self.sweep.get_or_insert_with(|| state.now + state.config.proposal_timeout / 16);
+        self.next_timeout_check.get_or_insert_with(|| state.now + state.config.proposal_timeout / 16);
     }
 
     /// Ends a pause that is over. Returns whether there is anything to hand to the leader.
@@ -189,8 +200,8 @@ impl Proposals {
 
     /// Fails the proposals that have not left this node.
     pub(super) fn refuse_waiting(&mut self, state: &mut State, error: &ProposeError) {
-        while let Some(Waiting { ticket, .. }) = self.next_waiting() {
-            self.fail(state, ticket.id, error.clone());
+        while let Some(Waiting { call, .. }) = self.next_waiting() {
+            self.fail(state, call.id, error.clone());
         }
     }
 
@@ -214,7 +225,8 @@ impl Proposals {
 
     /// Tells a leader that is transferring leadership once no forward is in flight.
     pub(super) fn finish_draining(&mut self, state: &mut State, leader: NodeId) {
-        if self.forwarded.is_empty() && std::mem::take(&mut self.draining) {
+        if self.forwarded.is_empty() && self.draining {
+            self.draining = false;
             state.send_control(leader, Control::Drained);
         }
     }
@@ -222,14 +234,17 @@ impl Proposals {
     fn decide_conditions(&mut self, state: &mut State, revision: Option<Revision>) {
         let max = self.entry_bytes_max(state);
         for _ in 0..self.waiting.len() {
-            let Some(Waiting { ticket, command }) = self.next_waiting() else { break };
-            let conditions = self.undecided.remove(&ticket.id);
-            match conditions.map(|conditions| conditions.choose(&command, revision)).unwrap_or(Ok(command)) {
+            let Some(Waiting { call, command }) = self.next_waiting() else { break };
+            let chosen = match self.undecided.remove(&call.id) {
+                Some(conditions) => conditions.choose(&command, revision),
+                None => Ok(command),
+            };
+            match chosen {
                 Ok(command) if command.len() > max => {
-                    self.fail(state, ticket.id, ProposeError::TooLarge { len: command.len(), max });
+                    self.fail(state, call.id, ProposeError::TooLarge { len: command.len(), max });
                 }
-                Ok(command) => self.requeue(Waiting { ticket, command }),
-                Err(error) => self.fail(state, ticket.id, error),
+                Ok(command) => self.requeue(Waiting { call, command }),
+                Err(error) => self.fail(state, call.id, error),
             }
         }
     }
@@ -241,12 +256,13 @@ impl Proposals {
             return;
         }
         for _ in 0..waiting.len() {
-            let Some(Waiting { ticket, command }) = self.next_waiting() else { break };
-            match if is_stamped(&command) { unstamp(command) } else { Some(command) } {
-                Some(command) => self.requeue(Waiting { ticket, command }),
+            let Some(Waiting { call, command }) = self.next_waiting() else { break };
+            let plain = if is_stamped(&command) { unstamp(command) } else { Some(command) };
+            match plain {
+                Some(command) => self.requeue(Waiting { call, command }),
                 None => self.fail(
                     state,
-                    ticket.id,
+                    call.id,
                     ProposeError::Unsupported("it needs format 2; upgrade all nodes"),
                 ),
             }
@@ -258,11 +274,11 @@ impl Proposals {
         let payload = envelope.message().map(|message| &message.payload);
         let Some(Payload::Forward { sequence, commands, .. }) = payload else { return };
         let Some(forwarded) = self.forwarded.remove(sequence) else { return };
-        for (ticket, command) in forwarded.tickets.into_iter().zip(commands).rev() {
-            let Some(ticket) = ticket else { continue };
-            let place = self.waiting.partition_point(|other| other.ticket.deadline < ticket.deadline);
+        for (call, command) in forwarded.calls.into_iter().zip(commands).rev() {
+            let Some(call) = call else { continue };
+            let place = self.waiting.partition_point(|other| other.call.deadline < call.deadline);
             self.waiting_bytes += command.len();
-            self.waiting.insert(place, Waiting { ticket, command: command.clone() });
+            self.waiting.insert(place, Waiting { call, command: command.clone() });
         }
         self.paused.get_or_insert(state.now + state.config.heartbeat_interval / 4);
     }
@@ -275,20 +291,21 @@ impl Proposals {
         vocabularies: &mut Vocabularies,
         clocks: &mut Clocks,
     ) {
+        debug_assert!(state.is_leader(), "only a leader appends commands");
         let mut entries = Vec::with_capacity(self.waiting.len());
         let proposer = (state.node(), state.boot);
-        while let Some(Waiting { ticket, command }) = self.next_waiting() {
+        while let Some(Waiting { call, command }) = self.next_waiting() {
             if let Some(unfit) = vocabularies.check(state, proposer, &command) {
-                self.fail(state, ticket.id, unfit.into());
+                self.fail(state, call.id, unfit.into());
                 continue;
             }
             let index = state.log.last() + 1 + entries.len() as u64;
             let cost = command.len() + ENTRY_OVERHEAD_BYTES;
             if !replication.reserve(state, index, cost) {
-                self.fail(state, ticket.id, ProposeError::Overloaded("uncommitted_bytes_max"));
+                self.fail(state, call.id, ProposeError::Overloaded("uncommitted_bytes_max"));
                 continue;
             }
-            self.place((index, state.term()), ticket);
+            self.place((index, state.term()), call);
             entries.push(command_entry(state, clocks, index, command));
         }
         clocks.entries_appended(&entries, state.now);
@@ -301,30 +318,31 @@ impl Proposals {
         Some(next)
     }
 
+    /// Sends the waiting proposals to the leader, in batches. A forward is never repeated, so a command is appended at most once.
     pub(super) fn forward_waiting(&mut self, state: &mut State, leader: NodeId) {
         // A proposal that has spent half its time behind a full window would likely time out as unknown.
         let late = state.now + state.config.proposal_timeout / 2;
-        while self.waiting.front().is_some_and(|next| next.ticket.deadline < late) && self.is_congested() {
-            let Some(Waiting { ticket, .. }) = self.next_waiting() else { break };
-            self.fail(state, ticket.id, ProposeError::Overloaded("the link to the leader"));
+        while self.waiting.front().is_some_and(|next| next.call.deadline < late) && self.is_congested() {
+            let Some(Waiting { call, .. }) = self.next_waiting() else { break };
+            self.fail(state, call.id, ProposeError::Overloaded("the link to the leader"));
         }
         while !self.waiting.is_empty() && self.paused.is_none() && !self.is_congested() {
             let mut bytes = 0;
             let mut commands = Vec::new();
-            let mut tickets = Vec::new();
+            let mut calls = Vec::new();
             while let Some(next) = self.waiting.front() {
                 bytes += next.command.len() + ENTRY_OVERHEAD_BYTES;
                 if bytes > state.config.append_bytes_max && !commands.is_empty() {
                     break;
                 }
-                let Some(Waiting { ticket, command }) = self.next_waiting() else { break };
+                let Some(Waiting { call, command }) = self.next_waiting() else { break };
                 commands.push(command);
-                tickets.push(Some(ticket));
+                calls.push(Some(call));
             }
             self.sequence += 1;
             let sequence = self.sequence;
             let bytes = commands.iter().map(Bytes::len).sum();
-            self.forwarded.insert(sequence, Forwarded { bytes, term: state.term(), tickets });
+            self.forwarded.insert(sequence, Forwarded { bytes, term: state.term(), calls });
             state.send(leader, Payload::Forward { boot: state.boot, sequence, commands });
         }
     }
@@ -380,10 +398,10 @@ impl Proposals {
     /// Fails the commands that the leader has left out of a forward. The others then have consecutive indexes.
     pub(super) fn fail_unfit(&mut self, state: &mut State, sequence: u64, mut unfit: BTreeMap<u32, Unfit>) {
         let Some(mut forwarded) = self.forwarded.remove(&sequence) else { return };
-        for (ticket, position) in std::mem::take(&mut forwarded.tickets).into_iter().zip(0..) {
-            match (unfit.remove(&position), ticket) {
-                (None, ticket) => forwarded.tickets.push(ticket),
-                (Some(cause), Some(ticket)) => self.fail(state, ticket.id, cause.into()),
+        for (call, position) in std::mem::take(&mut forwarded.calls).into_iter().zip(0..) {
+            match (unfit.remove(&position), call) {
+                (None, call) => forwarded.calls.push(call),
+                (Some(cause), Some(call)) => self.fail(state, call.id, cause.into()),
                 (Some(_), None) => {}
             }
         }
@@ -418,16 +436,16 @@ impl Proposals {
                 true => ProposeError::Overloaded("the leader"),
                 false => ProposeError::Misconfigured(state.not_member()),
             };
-            return self.fail_all(state, forwarded.tickets.into_iter().flatten(), error);
+            return self.fail_all(state, forwarded.calls.into_iter().flatten(), error);
         };
-        for (offset, ticket) in forwarded.tickets.into_iter().enumerate() {
-            let Some(ticket) = ticket else { continue };
+        for (offset, call) in forwarded.calls.into_iter().enumerate() {
+            let Some(call) = call else { continue };
             let index = first + offset as u64;
             if index <= applying.dispatched() {
                 // The entry was applied before this reply arrived, so its response is gone.
-                self.fail(state, ticket.id, ProposeError::Overtaken);
+                self.fail(state, call.id, ProposeError::Overtaken);
             } else {
-                let displaced = self.place((index, forwarded.term), ticket);
+                let displaced = self.place((index, forwarded.term), call);
                 if let Some(displaced) = displaced {
                     state.refuse(from, "two commands at the same index and term");
                     self.fail(state, displaced.id, ProposeError::LeaderLost);
@@ -442,25 +460,26 @@ impl Proposals {
         self.draining = false;
         let lost = std::mem::take(&mut self.forwarded);
         for forwarded in lost.into_values() {
-            self.fail_all(state, forwarded.tickets.into_iter().flatten(), ProposeError::LeaderLost);
+            self.fail_all(state, forwarded.calls.into_iter().flatten(), ProposeError::LeaderLost);
         }
     }
 
     /// Marks this node's proposals in a batch that is about to be applied, and fails those that were overwritten.
     pub(super) fn resolve(&mut self, state: &mut State, entries: &mut [Committed]) {
         for entry in entries {
-            while let Some(&((index, term), ticket)) = self.appended.front() {
+            while let Some(&((index, term), call)) = self.appended.front() {
                 if index > entry.id.index {
                     break;
                 }
                 self.appended.pop_front();
+                // An index and a term identify one entry, so the command need not be compared.
                 if EntryId::new(term, index) == entry.id {
                     self.count -= 1;
                     self.succeeded = state.now;
                     self.has_timed_out = false;
-                    entry.proposal = Some(ticket.id);
+                    entry.proposal = Some(call.id);
                 } else {
-                    self.fail(state, ticket.id, ProposeError::LeaderChanged);
+                    self.fail(state, call.id, ProposeError::LeaderChanged);
                 }
             }
         }
@@ -469,46 +488,46 @@ impl Proposals {
     /// Fails the proposals whose entries a snapshot has replaced. Their outcome is unknown.
     pub(super) fn overtaken(&mut self, state: &mut State, through: Index) {
         let count = self.appended.partition_point(|((index, _), _)| *index <= through);
-        let overtaken = Vec::from_iter(self.appended.drain(..count).map(|(_, ticket)| ticket));
+        let overtaken = Vec::from_iter(self.appended.drain(..count).map(|(_, call)| call));
         self.fail_all(state, overtaken, ProposeError::Overtaken);
     }
 
     /// Fails the proposals that are overdue.
     pub(super) fn check_deadline(&mut self, state: &mut State, is_catching_up: impl Fn(&State) -> bool) {
         let now = state.now;
-        if self.sweep.is_none_or(|sweep| sweep > now) {
+        if self.next_timeout_check.is_none_or(|next_timeout_check| next_timeout_check > now) {
             return;
         }
-        let late = |ticket: &Ticket| ticket.deadline <= now;
+        let late = |call: &Call| call.deadline <= now;
         let pending = self.count;
-        while self.waiting.front().is_some_and(|waiting| late(&waiting.ticket)) {
+        while self.waiting.front().is_some_and(|waiting| late(&waiting.call)) {
             if let Some(waiting) = self.next_waiting() {
                 let error = match state.leader() {
                     Some(_) if is_catching_up(state) => ProposeError::CatchingUp,
                     Some(_) => ProposeError::Overloaded("the link to the leader"),
                     None => state.problem().map_or(ProposeError::NoLeader, ProposeError::Misconfigured),
                 };
-                self.fail(state, waiting.ticket.id, error);
+                self.fail(state, waiting.call.id, error);
             }
         }
         let mut timed_out = Vec::new();
         self.forwarded.retain(|_, forwarded| {
-            for ticket in &mut forwarded.tickets {
-                timed_out.extend(ticket.take_if(|ticket| late(ticket)));
+            for call in &mut forwarded.calls {
+                timed_out.extend(call.take_if(|call| late(call)));
             }
-            forwarded.tickets.iter().any(Option::is_some)
+            forwarded.calls.iter().any(Option::is_some)
         });
-        self.appended.retain(|(_, ticket)| {
-            if late(ticket) {
-                timed_out.push(*ticket);
+        self.appended.retain(|(_, call)| {
+            if late(call) {
+                timed_out.push(*call);
             }
-            !late(ticket)
+            !late(call)
         });
         self.fail_all(state, timed_out, ProposeError::TimedOut);
         self.has_timed_out |=
             self.count < pending && now.since(self.succeeded) >= state.config.proposal_timeout;
         let next = now + state.config.proposal_timeout / 16;
-        self.sweep = (self.count > 0).then_some(next);
+        self.next_timeout_check = (self.count > 0).then_some(next);
     }
 
     /// On a leader: returns the index of the first command, or `None` if it refuses them all.
@@ -547,14 +566,9 @@ impl Proposals {
         state.config.command_bytes_max.saturating_mul(factor).min(state.config.entry_bytes_max)
     }
 
-    fn fail_all(
-        &mut self,
-        state: &mut State,
-        tickets: impl IntoIterator<Item = Ticket>,
-        error: ProposeError,
-    ) {
-        for ticket in tickets {
-            self.fail(state, ticket.id, error.clone());
+    fn fail_all(&mut self, state: &mut State, calls: impl IntoIterator<Item = Call>, error: ProposeError) {
+        for call in calls {
+            self.fail(state, call.id, error.clone());
         }
     }
 

@@ -66,6 +66,7 @@ struct Gap {
 }
 
 impl Readiness {
+    /// Forgets what was known about the previous leader. This node's own disk and state machine are as they were.
     pub(super) fn leader_changed(&mut self, leader: Option<NodeId>) {
         if leader.is_some() {
             let Self { is_monitored, unapplied, disk, .. } = *self;
@@ -138,10 +139,13 @@ impl Readiness {
         let node = state.node();
         let committed = &report.configuration;
         let lag = report.replicas.get(&node).and_then(|replica| replica.lag);
-        if let Some(lag) = lag.filter(|_| state.leader() == Some(from)) {
-            self.leader_has_committed(header.acknowledged.index.saturating_add(lag));
+        if state.leader() == Some(from) {
+            self.unheard = None;
+            if let Some(lag) = lag {
+                self.leader_has_committed(header.acknowledged.index.saturating_add(lag));
+            }
         }
-        self.unheard.take_if(|_| state.leader() == Some(from));
+
         // A leader replicates to a new node before its addition is committed.
         let was_member = state.log.configurations().any(|known| known.members.contains(node));
         let is_newest = state.log.last() > 0 && committed.version >= state.configuration().version;
@@ -177,10 +181,10 @@ impl Readiness {
         download: Download,
         is_asleep: bool,
     ) -> Availability {
-        let is_overdue = |(_, since)| state.now.since(since) >= state.config.proposal_timeout;
+        let is_overdue = |since| state.now.since(since) >= state.config.proposal_timeout;
         let is_loading = state.log.last() == 0
             || versions.is_replaying()
-            || self.unapplied.is_some_and(is_overdue)
+            || self.unapplied.is_some_and(|(_, since)| is_overdue(since))
             // Until it has its vote back, the cluster may not survive the next restart.
             || (state.config.promote_replaced_disks && state.configuration().is_replaced(state.node(), state.store()));
         if self.is_removed(state) {
@@ -189,10 +193,7 @@ impl Readiness {
             Availability::DiskStalled
         } else if state.leader().is_none() {
             Availability::NoLeader
-        } else if self
-            .unheard
-            .is_some_and(|(_, since)| state.now.since(since) >= state.config.proposal_timeout)
-        {
+        } else if self.unheard.is_some_and(|(_, since)| is_overdue(since)) {
             Availability::LeaderUnreachable
         } else if is_loading || (!is_asleep && self.is_catching_up(state, download)) {
             Availability::CatchingUp

@@ -17,7 +17,7 @@ use quorate_core::{BootId, NodeId, Time};
 
 use self::confirmation::Confirmations;
 pub(super) use self::quarantine::record_quarantine;
-use self::quarantine::{NOT_YET, Quarantine, RESTORING, memory};
+use self::quarantine::{NOT_YET, Quarantine, RESTORING, report_lifetime};
 use self::suspension::Suspension;
 use super::handshake::Sender;
 
@@ -45,6 +45,7 @@ struct Work {
     deadline: Time,
     quarantine: Quarantine,
     confirmations: Confirmations,
+    /// What is wrong with this node's log.
     log_damage: Option<String>,
     /// The last entry that an abandoned segment may hold, until it is committed.
     abandoned_through: Option<Index>,
@@ -107,7 +108,7 @@ impl Repairs {
 
     /// The leader has found a dispute. It repeats the report while that lasts.
     pub(super) fn dispute_reported(&mut self, state: &State) {
-        self.work().disputed_until = Some(state.now + memory(state));
+        self.work().disputed_until = Some(state.now + report_lifetime(state));
     }
 
     pub(super) fn forget_dispute(&mut self) {
@@ -159,6 +160,7 @@ impl Engine {
             .then_some(work.deadline)
     }
 
+    /// Starts the repair for what the storage or the state machine has reported.
     #[cold]
     pub(super) fn damage_found(&mut self, damage: Damage) {
         let state = &mut self.state;
@@ -192,9 +194,11 @@ impl Engine {
                 }
             }
             Damage::Log(damage) => {
-                let was_damaged = std::mem::replace(&mut work.log_damage, damage.clone()).is_some();
-                if let Some(cause) = damage.filter(|_| !was_damaged) {
-                    state.event(Event::Damaged { cause });
+                let was_damaged = work.log_damage.is_some();
+                work.log_damage.clone_from(&damage);
+                match damage {
+                    Some(cause) if !was_damaged => state.event(Event::Damaged { cause }),
+                    _ => {}
                 }
                 match work.abandoned_through.take_if(|last| *last <= state.log.commit()) {
                     Some(last) => self.consensus.snapshots.require_without_log(last),
@@ -308,10 +312,9 @@ impl Engine {
             work.quarantine.announce(state);
         }
         if self.parts.verification.has_found_dispute(state) {
-            state
-                .peers()
-                .into_iter()
-                .for_each(|peer| state.send_control(peer, Control::Dispute(Dispute::Open)));
+            for peer in state.peers() {
+                state.send_control(peer, Control::Dispute(Dispute::Open));
+            }
         }
         let is_stuck = state.leadership().is_some_and(|leadership| leadership.quorum_needs_snapshot(state));
         if is_stuck && work.corrupt_snapshot == Some(self.consensus.applying.dispatched()) {
@@ -322,12 +325,16 @@ impl Engine {
         if let Some(leadership) = state.leadership() {
             // A new leader has yet to hear which of its peers are damaged too.
             let hands_over = (is_healing || work.quarantine.is_active())
-                && state.now.since(leadership.elected()) >= memory(state);
+                && state.now.since(leadership.elected()) >= report_lifetime(state);
             if hands_over {
                 self.consensus.transfer.begin_to_any(state);
             }
             self.extend_log(wanted);
-        } else if let Some(leader) = state.leader().filter(|_| state.identity().instance.is_some()) {
+        } else if let Some(leader) = state.leader() {
+            // Format 1 has no messages for repairs.
+            if state.identity().instance.is_none() {
+                return;
+            }
             if is_healing {
                 state.send_control(leader, Control::Repair(Repair::LogDamaged(state.boot)));
             }
@@ -337,6 +344,7 @@ impl Engine {
         }
     }
 
+    /// On a leader: appends a blank entry if the log ends before `index`, because a snapshot that covers it is needed.
     fn extend_log(&mut self, index: Index) {
         if self.state.is_leader() && self.state.log.last() < index && !self.consensus.transfer.is_active() {
             self.state.append_payload(EntryPayload::Blank);
@@ -365,7 +373,7 @@ impl Engine {
                 if boot == state.boot && (from_leader || suspension.is_some()) =>
             {
                 let is_suspended = suspension.is_some();
-                let valid_for = memory(state).saturating_mul(2);
+                let valid_for = report_lifetime(state).saturating_mul(2);
                 state.outbox.push(Task::Heal(HealStep::Confirmed { is_suspended, valid_for }));
             }
             (Repair::MajorityLost(boot), Some(suspension)) if boot == state.boot => {
@@ -378,7 +386,7 @@ impl Engine {
 
                 // Lower IDs heal first, and a leader cannot, so a damaged one hands over to a higher ID.
                 if !work.quarantine.is_active() && (work.log_damage.is_none() || from < state.node()) {
-                    replication::peer_is_damaged(state, from, state.now + memory(state));
+                    replication::peer_is_damaged(state, from, state.now + report_lifetime(state));
                 }
                 let is_confirmed = work.confirmations.request(state, &work.quarantine, sender, boot);
                 if is_confirmed {
@@ -394,7 +402,7 @@ impl Engine {
                 if floor != RESTORING {
                     work.quarantine.peer_announced(state, from);
                 }
-                replication::peer_is_damaged(state, from, state.now + memory(state));
+                replication::peer_is_damaged(state, from, state.now + report_lifetime(state));
                 if state.is_leader() && floor != NOT_YET && floor <= state.log.last() {
                     self.consensus.snapshots.require(floor);
                     replication::rebuild_requested(state, &self.parts, from, floor);
@@ -408,6 +416,7 @@ impl Engine {
         }
     }
 
+    /// A quorum has another digest than the one that this node gave at `index`.
     pub(super) fn contradicted(&mut self, index: Index) {
         if self.state.config.quarantine && self.parts.verification.gave_digest_at(index) {
             self.quarantine(format!("a majority has another state at entry {index}"));

@@ -46,7 +46,7 @@ impl Engine {
         let own = members.get(state.node()).filter(|own| members.len() > 1 && !own.address.is_empty());
         Overview {
             status: self.status(),
-            instance: identity.instance.filter(|_| state.log.stable() > 0),
+            instance: if state.log.stable() > 0 { identity.instance } else { None },
             has_seen_cluster: identity.joining || state.log.stable() > 0,
             members: members.keys().copied().collect(),
             address: own.map(|own| own.address.clone()),
@@ -76,10 +76,13 @@ impl Engine {
             }
             _ => BTreeMap::new(),
         };
-        members.iter().for_each(|(node, address)| state.set_address(*node, 0, address));
+        for (node, address) in &members {
+            state.set_address(*node, 0, address);
+        }
         let list = (!members.is_empty()).then(|| members.into_keys().collect());
         // A campaign is for one list.
-        if std::mem::replace(&mut state.config.bootstrap, list) != state.config.bootstrap {
+        if state.config.bootstrap != list {
+            state.config.bootstrap = list;
             state.set_role(Role::Follower);
         }
         state.dirty = true;

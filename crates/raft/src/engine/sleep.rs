@@ -74,8 +74,9 @@ impl Sleep {
         };
         // A peer that has just gone down still counts as reachable, so it must not complete the quorum.
         let store_if_up = |node| match leadership.peer(node) {
-            Some(peer) => peer.store.filter(|_| self.is_up(node)),
-            None => Some(state.store()).filter(|_| node == state.node()),
+            Some(peer) if self.is_up(node) => peer.store,
+            None if node == state.node() => Some(state.store()),
+            _ => None,
         };
         let sleeps = self.is_idle(state)
             && !state.configuration().is_format_1()

@@ -71,7 +71,9 @@ impl Proposal {
         if let Some(session) = session {
             rest.put_u128_le(session.into());
         }
-        numbers.iter().for_each(|number| rest.put_u64_le(*number));
+        for number in numbers {
+            rest.put_u64_le(*number);
+        }
         let len = HEADER_BYTES_MAX - rest.len();
         prepend(&header[..len], command)
     }

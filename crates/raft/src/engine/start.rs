@@ -61,6 +61,7 @@ impl Engine {
         Ok(engine)
     }
 
+    /// Creates a node without a cluster identity, as `legacy::Raft` needs it. [`Engine::new`] builds on it.
     pub(crate) fn unmanaged(
         config: Config,
         recovered: Recovered,

@@ -1,3 +1,5 @@
+//! What a node reports about itself: its role, its log positions and whether it can answer calls.
+
 use quorate_core::NodeId;
 
 use super::event::RoleKind;

@@ -104,7 +104,8 @@ impl StopChecks {
             began: state.now,
             survey: Survey::new(state.log.commit()),
         };
-        match if is_removed { Some(Ok(())) } else { result_by_role(state) } {
+        let known = if is_removed { Some(Ok(())) } else { result_by_role(state) };
+        match known {
             // The leader could be about to promote this learner.
             Some(Ok(())) if !is_removed && state.leader().is_some() => {}
             Some(result) => return self.finish(state, versions, &check, result),
@@ -206,13 +207,15 @@ impl StopChecks {
         answer(state, check.id, result);
     }
 
+    /// Answers another node's check. A ready node answers only after a sync, which shows that its disk works.
     fn reply(&self, state: &mut State, own: &Status, origin: NodeId, number: u64) {
         let version = state.configuration().version;
         let is_healthy = own.availability == Availability::Ready && !own.has_damaged_log;
-        let obstacle = match own.leader.filter(|_| is_healthy && !self.is_unsettled) {
+        let obstacle = match own.leader {
             _ if state.now < self.reserved_until.max(self.stepping_down_until) => Obstacle::Stopping,
             _ if self.checks.iter().any(Check::reserves) => Obstacle::Reserving,
             None => Obstacle::Unhealthy,
+            Some(_) if !is_healthy || self.is_unsettled => Obstacle::Unhealthy,
             Some(_) if version > own.commit => Obstacle::Changing,
             Some(leader) => {
                 state.rewrite_hard_state();
@@ -256,7 +259,7 @@ fn result_by_role(state: &State) -> Option<Result<(), String>> {
     let current = state.configuration();
     let votes = state.has_vote_in(current) || state.has_vote_in(state.log.committed_configuration());
     let is_changing = current.members.get(state.node()).is_some_and(|own| own.pending.is_some());
-    let other = |node| current.voters.get(node).copied().flatten().filter(|_| node != state.node());
+    let other = |node| if node == state.node() { None } else { *current.voters.get(node)? };
     let reason = match votes {
         false if is_changing => "this node is in an unfinished membership change",
         false => return Some(Ok(())),

@@ -44,14 +44,23 @@ struct Files {
 struct State {
     /// The streams that are being written or restored.
     in_use: Vec<String>,
+    /// The leader's snapshot that is arriving, and its stored parts.
     download: Option<(EntryId, Manifest)>,
-    /// For each follower: the snapshot, an offset, and the rest of the part from there.
-    sending: BTreeMap<NodeId, (EntryId, u64, Bytes)>,
+    sending: BTreeMap<NodeId, UnsentPart>,
+    /// The files that wait for their removal.
     garbage: Vec<String>,
     /// How many sweeps in a row found the previous one's garbage still there.
     sweeps_behind: u32,
     /// The last sweep found no file, and none was written since.
     is_empty: bool,
+}
+
+/// The rest of the part from which a follower was last sent a chunk. It saves reading that part again.
+struct UnsentPart {
+    /// The snapshot's last entry.
+    last: EntryId,
+    offset: u64,
+    rest: Bytes,
 }
 
 impl Files {
@@ -91,7 +100,10 @@ impl Snapshots {
         let mut out =
             PartWriter { parts, part_bytes: self.part_bytes, pace, buffer: Vec::new(), failure: None };
         let written = writer.write_to(&mut out);
-        out.failure.take().map_or(Ok(()), Err)?;
+        // A storage failure is the cause of the writer's error, and must not pass if the writer ignored it.
+        if let Some(failure) = out.failure.take() {
+            return Err(failure.into());
+        }
         if let Err(error) = written {
             return writer_failed(error);
         }
@@ -117,7 +129,7 @@ impl Snapshots {
 
     fn files_for(&self, view: &SnapshotView) -> Option<&Arc<Files>> {
         let is_small = view.writer.serialized().is_some_and(|bytes| bytes.len() <= self.part_bytes);
-        self.files.as_ref().filter(|_| view.format_2 && !is_small)
+        if view.format_2 && !is_small { self.files.as_ref() } else { None }
     }
 
     /// Opens the snapshot for [`Output::Restore`](crate::Output::Restore). Call it in order with the writes.
@@ -205,15 +217,15 @@ impl Snapshots {
             data.truncate(max_bytes);
             return Ok(Input::SnapshotLoaded { to, meta, total, offset, data }.into());
         };
-        let cached =
-            files.lock().sending.remove(&to).filter(|(last, at, _)| (*last, *at) == (meta.last, offset));
+        let cached = files.lock().sending.remove(&to);
         let mut rest = match cached {
-            Some((.., rest)) => rest,
-            None => manifest.read(files.store.as_ref(), offset)?,
+            Some(part) if part.last == meta.last && part.offset == offset => part.rest,
+            _ => manifest.read(files.store.as_ref(), offset)?,
         };
         let data = rest.split_to(max_bytes.min(rest.len()));
         if !rest.is_empty() {
-            files.lock().sending.insert(to, (meta.last, offset + data.len() as u64, rest));
+            let part = UnsentPart { last: meta.last, offset: offset + data.len() as u64, rest };
+            files.lock().sending.insert(to, part);
         }
         Ok(Input::SnapshotLoaded { to, meta, total: manifest.len(), offset, data }.into())
     }
@@ -229,6 +241,7 @@ fn whole(storage: &mut dyn Storage, last: EntryId) -> Result<Option<Snapshot>, S
     }
 }
 
+/// Stores a part of a leader's snapshot. The stream is named after the download, so a restart finds the earlier parts.
 fn store(files: &Files, download: Download, offset: u64, data: &[u8]) -> Result<EngineInput, StorageError> {
     let mut hash = Fingerprint::default();
     (download.term, download.last, download.total).hash(&mut hash);
@@ -240,7 +253,10 @@ fn store(files: &Files, download: Download, offset: u64, data: &[u8]) -> Result<
         state.garbage.retain(|name| !streams::is_part_of(name, &stream));
         state.download.take().map(|(_, manifest)| manifest).filter(|manifest| manifest.stream == stream)
     };
-    let mut manifest = known.map_or_else(|| Manifest::resume(store, stream), Ok)?;
+    let mut manifest = match known {
+        Some(manifest) => manifest,
+        None => Manifest::resume(store, stream)?,
+    };
     if offset == manifest.len() && !data.is_empty() {
         manifest.append(store, data)?;
     }
@@ -253,6 +269,7 @@ fn store(files: &Files, download: Download, offset: u64, data: &[u8]) -> Result<
     Ok(done(Completion::Stored(download, stored)))
 }
 
+/// Finds the files that no snapshot from index `floor` on needs.
 fn sweep(files: &Files, floor: Index) -> Result<Option<EngineInput>, StorageError> {
     // The lock keeps a writer from finishing between the listing and the look at the streams in use.
     let mut state = files.lock();

@@ -16,7 +16,7 @@ use quorate_core::{NodeId, StoreId, Time};
 
 use self::resolution::{RequestedBackup, Resolution};
 pub(super) use self::round::digest_tag;
-use self::round::{Digest, Round, Verdict};
+use self::round::{Digest, Round, Verdict, have_same_hash};
 use self::startup::Startup;
 use super::consensus::State;
 use super::consensus::applying::Applying;
@@ -53,24 +53,40 @@ pub(super) struct Verification {
     waiting: BTreeMap<NodeId, Time>,
     /// With quarantine: the last round, until the next begins.
     ended: Option<Box<Round>>,
-    /// The index of the last request to this node, and the answer once there is one.
-    requested: Option<(Index, Option<Option<Digest>>)>,
-    requested_in: Term,
+    requested: Option<DigestRequest>,
     /// The index of the last round.
     last: Index,
-    /// The earliest time for the next round by the config, and by the cost of a digest.
+    /// The earliest time for the next round, by the config.
     next_round: Time,
+    /// The same, by the cost of a digest.
     affordable: Time,
-    /// The index of the last digest that this node gave, and whether its own round found a quorum against it.
-    answered: Option<(Index, bool)>,
-    /// The term of the last round and, with quarantine, how many in a row have lacked an answer.
+    answered: Option<GivenDigest>,
+    /// The term of the last round.
     judged: Term,
+    /// With quarantine: how many rounds in a row have lacked an answer.
     incomplete: u8,
     next_alarm: Time,
     /// Without quarantine: whether the last round found replicas that differ, and no quorum with one state.
     lacks_majority: bool,
     resolution: Option<Box<Resolution>>,
     backup: Option<RequestedBackup>,
+}
+
+/// The last request for a digest that this node has received.
+#[derive(Clone, Copy, Debug)]
+struct DigestRequest {
+    index: Index,
+    term: Term,
+    /// `Some(None)` if the node has answered that it has no digest at this index.
+    answer: Option<Option<Digest>>,
+}
+
+/// The last digest that this node has given.
+#[derive(Clone, Copy, Debug)]
+struct GivenDigest {
+    index: Index,
+    /// Whether this node has found a quorum against it, and has yet to act on that.
+    is_contradicted: bool,
 }
 
 impl Verification {
@@ -100,13 +116,12 @@ impl Verification {
     }
 
     pub(super) fn gave_digest_at(&self, index: Index) -> bool {
-        self.answered.is_some_and(|(at, _)| at == index)
+        self.answered.is_some_and(|given| given.index == index)
     }
 
     pub(super) fn take_own_contradiction(&mut self) -> Option<Index> {
-        self.answered
-            .as_mut()
-            .and_then(|(index, is_contradicted)| std::mem::take(is_contradicted).then_some(*index))
+        let given = self.answered.as_mut()?;
+        std::mem::take(&mut given.is_contradicted).then_some(given.index)
     }
 
     /// The state has entered quarantine, so all that is known about it is void.
@@ -145,39 +160,7 @@ impl Verification {
                     && self.ended.as_ref().is_some_and(|round| round.needs_repeat(state)))
                 || self.holds_back_snapshot(state, leadership));
         let Some(round) = self.round.as_ref().filter(|round| round.term == state.term()) else {
-            let index = state.log.last();
-            // A group that is about to sleep has no later chance.
-            let is_due = self.next_round.max(state.started + interval) <= state.now
-                || (self.last != index && sleep.is_idle(state));
-            let is_due = (is_due && self.affordable <= state.now)
-                || (is_urgent && leadership.has_committed_in_term(state) && leadership.reaches_quorum(state));
-            if state.config.quarantine && self.next_round + RECHECK_AFTER <= state.now {
-                self.verified.clear();
-            }
-            let is_requested =
-                self.resolution.as_ref().is_some_and(|resolution| resolution.needs_round(state));
-            if is_requested {
-                self.verified.clear();
-            }
-            let can_answer = !self.is_paused && !matches!(self.startup, Startup::Computing(..));
-            if (is_due || is_requested) && can_answer && !sleep.is_asleep() && self.has_unverified_peer(state)
-            {
-                self.last = index;
-                self.ended = None;
-                let term = state.term();
-                let began = state.now;
-                let digests = BTreeMap::new();
-                self.round = Some(Box::new(Round {
-                    term,
-                    index,
-                    began,
-                    took: None,
-                    digests,
-                    has_type_layout: self.has_type_layout,
-                }));
-                broadcast(state, &Control::Verify(index));
-                self.digest_requested(state, index);
-            }
+            self.start_round_if_due(state, sleep, interval, is_urgent);
             return false;
         };
         let Some(took) = round.took else { return false };
@@ -194,11 +177,56 @@ impl Verification {
         if !is_complete && state.now.since(round.began) < took.saturating_mul(2).saturating_add(patience) {
             return false;
         }
+        let Some(round) = self.round.take() else { return false };
+        self.affordable = state.now + took.saturating_mul(PAUSE_FACTOR).min(PAUSE_MAX);
+        self.end_round(state, repairs, round, is_complete, interval)
+    }
+
+    /// `is_urgent` says that a call or a snapshot waits for the result.
+    fn start_round_if_due(&mut self, state: &mut State, sleep: &Sleep, interval: Duration, is_urgent: bool) {
+        let Some(leadership) = state.leadership() else { return };
+        let index = state.log.last();
+        // A group that is about to sleep has no later chance.
+        let is_scheduled = self.next_round.max(state.started + interval) <= state.now
+            || (self.last != index && sleep.is_idle(state));
+        let is_due = (is_scheduled && self.affordable <= state.now)
+            || (is_urgent && leadership.has_committed_in_term(state) && leadership.reaches_quorum(state));
+        let is_stale = state.config.quarantine && self.next_round + RECHECK_AFTER <= state.now;
+        let is_requested = self.resolution.as_ref().is_some_and(|resolution| resolution.needs_round(state));
+        if is_stale || is_requested {
+            self.verified.clear();
+        }
+        let can_answer = !self.is_paused && !matches!(self.startup, Startup::Computing(..));
+        if (is_due || is_requested) && can_answer && !sleep.is_asleep() && self.has_unverified_peer(state) {
+            self.last = index;
+            self.ended = None;
+            self.round = Some(Box::new(Round {
+                term: state.term(),
+                index,
+                began: state.now,
+                took: None,
+                digests: BTreeMap::new(),
+                has_type_layout: self.has_type_layout,
+            }));
+            broadcast(state, &Control::Verify(index));
+            self.digest_requested(state, index);
+        }
+    }
+
+    /// Acts on a round, reports the replicas that differ, and schedules the next round. Returns whether any differs.
+    fn end_round(
+        &mut self,
+        state: &mut State,
+        repairs: &Repairs,
+        round: Box<Round>,
+        is_complete: bool,
+        interval: Duration,
+    ) -> bool {
         let index = round.index;
         let mut outliers = round.outliers(state.node());
         self.verified = round.digests().map(|(node, _)| (node, index)).collect();
-        let ended = self.round.take().expect("the round was just looked at");
-        let is_repaired = self.conclude(state, repairs, ended, is_complete);
+        let is_repaired = self.conclude(state, repairs, round, is_complete);
+        // Without a quorum on either side, the leader may be the one that is wrong.
         if !outliers.is_empty() && !outliers.contains(&state.node()) && self.is_dispute_open(state) {
             outliers.push(state.node());
         }
@@ -208,13 +236,15 @@ impl Verification {
             || (state.config.quarantine && !is_repaired && state.now < self.next_alarm);
         if !is_silent {
             self.next_alarm = state.now + PAUSE_AFTER_ALARM;
+            for &node in &outliers {
+                broadcast(state, &Control::Diverged(index, node));
+                state.event(Event::Diverged { node, index });
+            }
         }
-        self.next_round =
-            (state.now + interval).max(if state.config.quarantine { state.now } else { self.next_alarm });
-        self.affordable = state.now + took.saturating_mul(PAUSE_FACTOR).min(PAUSE_MAX);
-        for &node in outliers.iter().filter(|_| !is_silent) {
-            broadcast(state, &Control::Diverged(index, node));
-            state.event(Event::Diverged { node, index });
+        self.next_round = state.now + interval;
+        if !state.config.quarantine {
+            // Nothing is repaired, so an earlier round could only repeat the alarm.
+            self.next_round = self.next_round.max(self.next_alarm);
         }
         !outliers.is_empty()
     }
@@ -262,12 +292,12 @@ impl Verification {
     /// Tells the nodes that a quorum contradicts. Returns whether a quorum agrees.
     fn judge(&mut self, state: &mut State, repairs: &Repairs, round: &Round, is_complete: bool) -> bool {
         let agreed = round.agreed(state);
-        let own = round.digests.get(&state.node()).copied().flatten();
+        let own = round.digest_of(state.node());
         for node in agreed.into_iter().flat_map(|agreed| round.differing_from(agreed)) {
             // The message can be lost.
             self.verified.remove(&node);
             if node == state.node() {
-                self.answered = Some((round.index, true));
+                self.answered = Some(GivenDigest { index: round.index, is_contradicted: true });
             } else {
                 state.send_control(node, Control::Repair(Repair::Contradicted(round.index)));
             }
@@ -286,25 +316,34 @@ impl Verification {
         }
         self.dissent
             .retain(|node, _| agreed.is_none() && round.digests.get(node).is_none_or(Option::is_none));
-        let differing = own.into_iter().flat_map(|own| round.differing_from(own));
-        for node in differing.chain(round.outliers(state.node())).filter(|_| agreed.is_none()) {
-            let store = state.leadership().and_then(|leadership| leadership.peer(node)?.store);
-            self.dissent.extend(store.map(|store| (node, store)));
+        if agreed.is_none() {
+            let differing = own.into_iter().flat_map(|own| round.differing_from(own));
+            for node in differing.chain(round.outliers(state.node())) {
+                if let Some(store) = state.leadership().and_then(|leadership| leadership.peer(node)?.store) {
+                    self.dissent.insert(node, store);
+                }
+            }
         }
-        // One replica that never answers must not keep another from catching up.
+
         self.judged = round.term;
         self.incomplete = if is_complete { 0 } else { self.incomplete.saturating_add(1) };
-        if agreed.map_or(is_complete || self.incomplete >= INCOMPLETE_MAX, |agreed| {
-            round.differing_from(agreed).all(|node| node != state.node())
-                && !(self.is_unconfirmed && own.is_some_and(|own| own.1 != agreed.1))
-        }) {
+        let is_own_state_accepted = match agreed {
+            Some(agreed) => {
+                round.differing_from(agreed).all(|node| node != state.node())
+                    && !(self.is_unconfirmed && own.is_some_and(|own| !have_same_hash(own, agreed)))
+            }
+            // One replica that never answers must not keep another from catching up.
+            None => is_complete || self.incomplete >= INCOMPLETE_MAX,
+        };
+        if is_own_state_accepted {
             self.state_compared(state, repairs, round.began);
         }
         agreed.is_some()
     }
 
     fn has_unverified_peer(&self, state: &State) -> bool {
-        let (Some(leadership), last) = (state.leadership(), state.log.last()) else { return false };
+        let Some(leadership) = state.leadership() else { return false };
+        let last = state.log.last();
         let is_unverified = |(node, peer): (&NodeId, &Progress)| {
             peer.is_reachable(state) && self.verified.get(node) != Some(&last)
         };
@@ -313,9 +352,10 @@ impl Verification {
 
     /// Whether a leader must stay awake to check its last entries. It does not wait long for a round that is stuck.
     pub(super) fn is_busy(&self, state: &State) -> bool {
-        let Some(interval) = state.config.divergence_check_interval.filter(|_| self.has_digest) else {
+        let Some(interval) = state.config.divergence_check_interval else { return false };
+        if !self.has_digest {
             return false;
-        };
+        }
         match self.round.as_ref().filter(|round| round.term == state.term()) {
             _ if self.resolution.is_some() => true,
             Some(round) => state.now.since(round.began) < interval,
@@ -323,17 +363,17 @@ impl Verification {
         }
     }
 
+    /// Holds back the entries after `index`, so that the state machine can compute its digest exactly there.
     pub(super) fn digest_requested(&mut self, state: &mut State, index: Index) {
         // Another digest would queue behind the slow one, and an empty answer would end a round that needs this node.
         if let Startup::Computing(..) = self.startup {
             return;
         }
         // A delayed message must not replace a later round.
-        if self.requested.is_some_and(|(latest, _)| index < latest && self.requested_in == state.term()) {
+        if self.requested.is_some_and(|latest| index < latest.index && latest.term == state.term()) {
             return;
         }
-        self.requested = Some((index, None));
-        self.requested_in = state.term();
+        self.requested = Some(DigestRequest { index, term: state.term(), answer: None });
         if self.has_digest && !self.is_paused {
             self.target = Some(index);
         } else {
@@ -356,19 +396,19 @@ impl Verification {
     }
 
     pub(super) fn digest_computed(&mut self, state: &mut State, index: Index, digest: Option<Digest>) {
-        let digest = digest.filter(|_| !self.is_paused);
-        self.answered = digest.map(|_| (index, false));
-        if let Some((_, answer)) = self.requested.as_mut().filter(|(at, _)| *at == index) {
-            *answer = Some(digest);
+        let digest = if self.is_paused { None } else { digest };
+        self.answered = digest.map(|_| GivenDigest { index, is_contradicted: false });
+        if let Some(request) = self.requested.as_mut().filter(|request| request.index == index) {
+            request.answer = Some(digest);
         }
-        let asks = self.is_unconfirmed && !self.is_starting() && digest.is_some();
-        if let Some(leader) = state.leader().filter(|_| asks) {
+        let Some(leader) = state.leader() else { return };
+        if self.is_unconfirmed && !self.is_starting() && digest.is_some() {
             self.send(state, leader, Comparison::Request(index));
         }
-        match state.leader() {
-            Some(leader) if leader == state.node() => self.digest_received(state, leader, index, digest),
-            Some(leader) => state.send_control(leader, Control::Digest(index, digest)),
-            None => {}
+        if leader == state.node() {
+            self.digest_received(state, leader, index, digest);
+        } else {
+            state.send_control(leader, Control::Digest(index, digest));
         }
     }
 

@@ -103,7 +103,8 @@ impl Versions {
         if node == state.node() {
             return Some(self.declared(state));
         }
-        Some(state.contacts.get(node)?.profile?.1.application)
+        let (_, profile) = state.contacts.get(node)?.profile?;
+        Some(profile.application)
     }
 
     /// The revision of a cluster that these nodes form.
@@ -166,12 +167,14 @@ impl Versions {
         version: u32,
     ) -> Result<Configuration, NodeId> {
         let current = &report.configuration;
-        let is_ready = |node: &NodeId| match *node == state.node() {
-            true => self.declared(state) >= version,
-            false => report
+        let is_ready = |node: &NodeId| {
+            if *node == state.node() {
+                return self.declared(state) >= version;
+            }
+            report
                 .replicas
                 .get(node)
-                .is_some_and(|it| it.lag.is_some() && it.application >= Some(version)),
+                .is_some_and(|replica| replica.lag.is_some() && replica.application >= Some(version))
         };
         match (current.members.keys().find(|node| !is_ready(node)), current.revision) {
             (None, Some(revision)) => {

@@ -101,9 +101,10 @@ impl Vocabularies {
 
     /// On a follower: whether the leader can check this process's commands, or never will.
     pub(super) fn is_introduced(&self, state: &State) -> bool {
-        let Some(leader) = state.leader().filter(|_| self.own.is_some() && !state.is_leader()) else {
+        let Some(leader) = state.leader() else { return true };
+        if self.own.is_none() || state.is_leader() {
             return true;
-        };
+        }
         if self.peers.contains_key(&leader) || state.configuration().revision.is_none() {
             // This node sends its own vocabulary before it receives the leader's, or in reply.
             return true;

@@ -37,7 +37,9 @@ impl Drops {
 
     fn admit(&mut self, dropped: Dropped) -> Result<(), String> {
         dropped.check()?;
-        dropped.fields.iter().for_each(|field| _ = self.unreported.note(field));
+        for field in &dropped.fields {
+            self.unreported.note(field);
+        }
         self.unreported.has_removed_data |= dropped.has_removed_data;
         Ok(())
     }

@@ -41,8 +41,9 @@ impl Poison {
     ) -> Result<R, ApplyError> {
         APPLYING.set(0);
         caught(apply).map_err(|panic| {
-            let known = Some(APPLYING.get()).filter(|index| (first..=last).contains(index));
-            self.record(&panic, known.map_or((first, last), |index| (index, index)))
+            // The state machine may have noted which command it was applying.
+            let index = APPLYING.get();
+            self.record(&panic, if (first..=last).contains(&index) { (index, index) } else { (first, last) })
         })
     }
 

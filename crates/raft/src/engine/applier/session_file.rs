@@ -32,7 +32,10 @@ impl SessionFile {
         let Some(delta) = ledger.delta.as_ref().filter(|delta| delta.is_partial) else { return Ok(()) };
         let name = name(delta.base);
         let table = format!("the session table {name} of the state machine's database");
-        let bytes = self.files.as_ref().map(|files| files.read(&name)).transpose()?.flatten();
+        let bytes = match &self.files {
+            Some(files) => files.read(&name)?,
+            None => None,
+        };
         let bytes = bytes.ok_or_else(|| {
             StorageError::corruption(format!("{table} is missing; is the database an old copy?"))
         })?;
@@ -45,9 +48,11 @@ impl SessionFile {
     /// Accounts for a commit, and writes a new file if that pays. If so, the commit must be durable before
     /// [`remove_others`](Self::remove_others).
     pub(super) fn store_if_due(&mut self, ledger: &mut Ledger, index: Index) -> Result<bool, StorageError> {
-        let Some(files) = self.files.as_ref().filter(|_| ledger.application.is_some()) else {
+        let Some(files) = &self.files else { return Ok(false) };
+        // The file exists from format 2.1 on.
+        if ledger.application.is_none() {
             return Ok(false);
-        };
+        }
         let (count, bytes) = ledger.checkpoint_size();
         let unchanged = count.saturating_sub(std::mem::take(&mut self.requests));
         if bytes > FREE_BYTES {

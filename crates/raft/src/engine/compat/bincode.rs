@@ -32,7 +32,9 @@ impl Conversion {
             EntryPayload::Command(command) => is_bincode(command),
             _ => false,
         };
-        self.last = entries.iter().rfind(holds_bincode).map_or(self.last, |entry| entry.id.index);
+        if let Some(entry) = entries.iter().rfind(holds_bincode) {
+            self.last = entry.id.index;
+        }
     }
 
     pub(crate) fn has_bincode_data(&self, state: &State) -> bool {
@@ -40,6 +42,7 @@ impl Conversion {
         self.is_bincode.is_some() && !is_clean
     }
 
+    /// Takes a snapshot that covers the last bincode command, and then discards the log through that command.
     pub(crate) fn advance(&mut self, state: &mut State, applying: &Applying, compaction: &mut Compaction) {
         // After a start the commit index is unknown, but a cluster that began in format 2.1 needs none.
         let original = state.configuration().revision.filter(|revision| revision.since == 0);

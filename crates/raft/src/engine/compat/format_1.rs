@@ -21,7 +21,10 @@ use crate::types::message::Payload;
 /// Bootstraps in format 1, where each initial member writes the same first entry without an election.
 pub(crate) fn form_cluster(state: &mut State) {
     let is_empty = state.log.last() == 0 && state.term() == 0 && state.hard().vote.is_none();
-    let Some(first) = state.config.bootstrap.clone().filter(|_| is_empty) else { return };
+    if !is_empty {
+        return;
+    }
+    let Some(first) = state.config.bootstrap.clone() else { return };
     state.set_standing(Standing::Voter);
     state.log.push_configuration(FIRST.index, Configuration::of_voters(&first));
     state.append_payload(EntryPayload::Membership(first));
@@ -111,7 +114,10 @@ pub(crate) fn vote_request(
 
 /// Whether a leader is known that cannot append stamped entries.
 pub(crate) fn is_used_by_leader(state: &State) -> bool {
-    match state.leader().filter(|_| state.managed) {
+    if !state.managed {
+        return false;
+    }
+    match state.leader() {
         Some(leader) if leader == state.node() => state.configuration().is_format_1(),
         Some(leader) => {
             state.log.committed_configuration().is_format_1()

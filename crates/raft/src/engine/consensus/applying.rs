@@ -9,7 +9,7 @@ use crate::types::read_token::ReadToken;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Applying {
-    /// The last index handed to the state machine.
+    /// The last index handed to the state machine (`lastApplied`).
     dispatched: Index,
     /// The last index that it has reported as applied.
     applied: Index,
@@ -17,6 +17,7 @@ pub(crate) struct Applying {
     restoring: Option<Index>,
     /// The last index of each batch in flight.
     batches: VecDeque<Index>,
+    /// Whether entries are being read from storage.
     loading: bool,
 }
 
@@ -111,11 +112,16 @@ impl Applying {
         let batch: Vec<_> = entries
             .map(|entry| Committed { id: entry.id, payload: entry.payload.clone(), proposal: None })
             .collect();
+        debug_assert!(
+            batch.first().is_none_or(|first| first.id.index == self.dispatched + 1),
+            "entries are applied in order, each once"
+        );
         self.dispatched = batch.last()?.id.index;
         self.batches.push_back(self.dispatched);
         Some(batch)
     }
 
+    /// The state machine has applied, or was restored to, this index.
     pub(crate) fn report(&mut self, applied: Index) {
         self.applied = self.applied.max(applied).min(self.dispatched);
         while self.batches.front().is_some_and(|last| *last <= applied) {

@@ -14,6 +14,7 @@ use crate::types::error::Misconfiguration;
 use crate::types::identity::{Identity, Instance};
 use crate::types::membership::{Configuration, Goal};
 
+/// Whether this node may take part in forming a cluster: it is empty, has initial members, and has seen no cluster.
 pub(crate) fn is_allowed(state: &State) -> bool {
     let configured = state.config.bootstrap.is_some() && state.config.format_version >= 2;
     configured && state.log.last() == 0 && !state.identity().joining
@@ -33,6 +34,7 @@ pub(crate) fn electorate(state: &mut State) -> Option<Vec<NodeId>> {
         return ours.iter().all(|node| *node == state.node() || agrees(state, *node)).then_some(ours);
     }
     let hellos: Vec<_> = ours.iter().filter_map(|node| Some((*node, state.recent_hello(*node)?))).collect();
+    // One of the initial members knows that the cluster exists.
     if hellos.iter().any(|(_, hello)| hello.joining) {
         return None;
     }
@@ -49,6 +51,7 @@ pub(crate) fn electorate(state: &mut State) -> Option<Vec<NodeId>> {
         // A single initial member has no peer to ask, so it listens for a cluster that has grown.
         return (present.len() > 1 || !strict || waited).then_some(present);
     }
+    // A vote for a missing node may have let that node form the cluster already.
     let mut votes = hellos.iter().filter_map(|(_, hello)| hello.awaits).chain(state.hard().vote);
     let may_exist = votes.any(|candidate| !present.contains(&candidate));
     if waited && !strict && !may_exist && present.len() > missing.len() {
@@ -65,6 +68,7 @@ pub(crate) fn may_vote(state: &State, candidate: NodeId, last: EntryId) -> bool 
     state.config.seed.is_none() || last.index > 0 || (is_allowed(state) && agrees(state, candidate))
 }
 
+/// Whether a peer has recently said that it would form the cluster with the same nodes.
 fn agrees(state: &State, node: NodeId) -> bool {
     state
         .recent_hello(node)
@@ -75,6 +79,7 @@ fn agrees(state: &State, node: NodeId) -> bool {
 pub(super) fn form_cluster(state: &mut State, hooks: &impl Hooks, votes: &BTreeMap<NodeId, StoreId>) -> bool {
     let Some(mut first) = state.config.bootstrap.as_ref().map(Configuration::of_voters) else { return false };
     if let Some(seed) = &state.config.seed {
+        // The cluster has `size` voters, including this node. The rest start as learners.
         let others = first.members.iter_mut().filter(|(node, _)| **node != state.node());
         for (node, surplus) in others.skip(seed.size - 1) {
             surplus.goal = Goal::Learner;
@@ -88,6 +93,7 @@ pub(super) fn form_cluster(state: &mut State, hooks: &impl Hooks, votes: &BTreeM
     true
 }
 
+/// Names the cluster, and binds each voter to the store from which it has answered.
 pub(crate) fn append_first_configuration(
     state: &mut State,
     mut first: Configuration,

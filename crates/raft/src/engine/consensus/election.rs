@@ -10,7 +10,7 @@
 //! 5. A leader that no longer hears from a majority steps down (CheckQuorum).
 //!
 //! [`Election`] runs the timers and counts the votes. A change of term, leader or role concerns the other parts too,
-//! so it only reports that one is due.
+//! so it only reports that one is due, and [`transitions`](super::transitions) makes it.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
@@ -38,11 +38,14 @@ pub(crate) struct Election {
     electorate: Vec<NodeId>,
     /// When the leader was last heard from.
     leader_heard: Option<Time>,
+    /// The leases that this node has granted.
     grant: Grant,
     /// On a leader: the next quorum check.
     quorum_deadline: Time,
-    /// On a leader: the last durable index at a quorum check, and when the disk was last seen to make progress.
-    durable: (Index, Time),
+    /// On a leader: the last durable index at a quorum check.
+    durable_index: Index,
+    /// On a leader: when its disk was last seen to make progress, or to have no work.
+    disk_progress_at: Time,
     /// Whether this process has voted in its cluster's first election, or has won it.
     pub(super) has_formed_cluster: bool,
 }
@@ -61,6 +64,7 @@ pub(super) enum Campaign {
 pub(crate) struct VoteRequest {
     pub(crate) candidate: NodeId,
     pub(crate) store: StoreId,
+    /// The last entry of the candidate's log.
     pub(crate) last: EntryId,
     /// Whether this node may vote for the candidate at all.
     pub(crate) is_admitted: bool,
@@ -69,6 +73,14 @@ pub(crate) struct VoteRequest {
 }
 
 impl VoteRequest {
+    /// Whether the candidate's log is at least as up to date as this node's (Raft, section 5.4.1).
+    ///
+    /// Entry IDs are ordered by term and then by index: the later last term wins, and the longer log breaks a tie. A committed
+    /// entry is on a majority, so a candidate that passes this test on a majority has all committed entries.
+    fn is_up_to_date(&self, state: &State) -> bool {
+        self.last >= state.log.last_id()
+    }
+
     fn is_eligible(&self, state: &State) -> bool {
         self.is_admitted && bootstrap::may_vote(state, self.candidate, self.last)
     }
@@ -77,14 +89,15 @@ impl VoteRequest {
 impl Election {
     pub(super) fn new(state: &mut State) -> Self {
         Self {
-            deadline: if is_eager(state) { state.now } else { random_deadline(state) },
+            deadline: if campaigns_at_once(state) { state.now } else { random_deadline(state) },
             votes: BTreeMap::new(),
             own_vote: None,
             electorate: Vec::new(),
             leader_heard: None,
             grant: Grant::recover(state),
             quorum_deadline: state.now,
-            durable: (0, state.now),
+            durable_index: 0,
+            disk_progress_at: state.now,
             has_formed_cluster: false,
         }
     }
@@ -95,9 +108,10 @@ impl Election {
             return Some(self.quorum_deadline);
         }
         // A learner runs the timer too, to notice a silent leader.
-        ((state.managed && state.leader().is_some()) || may_campaign(state)).then_some(self.deadline)
+        ((state.managed && state.leader().is_some()) || can_be_elected(state)).then_some(self.deadline)
     }
 
+    /// Draws a new election timeout. It is random, so that split votes are rare (Raft, section 5.2).
     pub(crate) fn reset_timer(&mut self, state: &mut State) {
         self.deadline = random_deadline(state);
     }
@@ -125,7 +139,7 @@ impl Election {
             return false;
         }
         self.reset_timer(state);
-        if is_eager(state) {
+        if campaigns_at_once(state) {
             // The other voters may not have started yet.
             self.deadline = state.now + state.config.heartbeat_interval;
         }
@@ -134,6 +148,7 @@ impl Election {
 
     /// Starts a PreVote round if the node may become leader. Returns whether to campaign at once instead.
     pub(super) fn start_pre_vote(&mut self, state: &mut State) -> bool {
+        // After a restore, a node first listens for the cluster that it would replace.
         let is_listening = state.now.since(state.started) < state.config.bootstrap_wait;
         if is_listening && state.is_newly_recovered() && !state.peers().is_empty() {
             return false;
@@ -141,7 +156,7 @@ impl Election {
         if bootstrap::is_allowed(state) {
             let Some(electorate) = bootstrap::electorate(state) else { return false };
             self.electorate = electorate;
-        } else if !may_campaign(state) {
+        } else if !can_be_elected(state) {
             return false;
         }
         // A node that has heard of its removal could still raise the term through a lagging member.
@@ -162,6 +177,7 @@ impl Election {
     /// Becomes a candidate in the term that the node has just entered.
     pub(super) fn request_votes(&mut self, state: &mut State, campaign: Campaign) {
         state.vote_for(state.node());
+        // Its own vote counts only once it is durable; see `persisted`.
         self.votes.clear();
         state.set_role(Role::Candidate);
         let last = state.log.last_id();
@@ -173,13 +189,16 @@ impl Election {
         self.own_vote = Some(state.outbox.sequence());
     }
 
+    /// The nodes that are asked for a vote. The configuration decides later whose votes count.
     fn recipients(&self, state: &State) -> Vec<NodeId> {
         let mut peers = state.peers();
         peers.retain(|node| state.log.last() > 0 || self.electorate.contains(node));
         peers
     }
 
+    /// Whether the votes so far are a quorum. In a joint configuration, that takes a majority of both sets of voters.
     fn has_won(&self, state: &State) -> bool {
+        // An empty log has no configuration, and so no majority to count.
         if state.log.last() == 0 {
             return bootstrap::is_allowed(state)
                 && self.electorate.iter().all(|node| self.votes.contains_key(node));
@@ -197,8 +216,8 @@ impl Election {
     /// Whether to drop a `Vote` message before its term is adopted.
     pub(super) fn ignores(&self, state: &State, request: VoteRequest, transfer: bool) -> bool {
         // A removed node that missed its removal must not raise the term.
-        let is_removed = state.configuration().excludes(request.candidate, request.store)
-            && request.last < state.log.last_id();
+        let is_removed =
+            state.configuration().excludes(request.candidate, request.store) && !request.is_up_to_date(state);
         is_removed || (self.protects_leader(state) && !transfer)
     }
 
@@ -208,23 +227,27 @@ impl Election {
             && request.is_eligible(state)
             && round < TERM_MAX
             && !self.protects_leader(state)
-            && request.last >= state.log.last_id();
+            && request.is_up_to_date(state);
         // A candidate that is behind adopts the term in the reply, so the term must be durable.
         state.send_after_hard_state(request.candidate, Payload::PreVoteReply { round, granted });
     }
 
-    /// Returns whether the vote is granted. The caller sends the reply, after the hard state.
+    /// The vote rule (Raft, figure 2, RequestVote): a node votes for at most one candidate in a term, and only for one whose log is
+    /// at least as up to date as its own.
+    ///
+    /// The caller has checked that the request is of the current term. It sends the returned answer once the vote is durable.
     pub(super) fn vote_requested(&mut self, state: &mut State, request: VoteRequest) -> bool {
-        // The stored vote names only a node, which may be asking again from another disk.
+        // A repeated request is granted again, but the stored vote names only a node, which may be asking from another disk.
         let is_free =
             state.hard().vote.is_none_or(|vote| vote == request.candidate && request.has_known_store);
-        let is_up_to_date = request.last >= state.log.last_id();
+        let is_up_to_date = request.is_up_to_date(state);
         let granted = is_free && request.is_eligible(state) && state.leader().is_none() && is_up_to_date;
         if granted {
             if state.hard().vote.is_none() {
                 state.vote_for(request.candidate);
             }
             self.has_formed_cluster |= request.last.index == 0;
+            // The candidate gets time to win. A refusal leaves the timer alone, so that a node with a better log still campaigns.
             self.reset_timer(state);
         }
         granted
@@ -274,7 +297,8 @@ impl Election {
     }
 
     pub(super) fn elected(&mut self, state: &State) {
-        self.durable = (state.log.stable(), state.now);
+        self.durable_index = state.log.stable();
+        self.disk_progress_at = state.now;
         self.schedule_quorum_check(state);
     }
 
@@ -287,14 +311,16 @@ impl Election {
     pub(super) fn must_step_down(&mut self, state: &State) -> bool {
         self.schedule_quorum_check(state);
         let stable = state.log.stable();
-        if stable == state.log.last() || stable != self.durable.0 {
-            self.durable = (stable, state.now);
+        if stable == state.log.last() || stable != self.durable_index {
+            self.durable_index = stable;
+            self.disk_progress_at = state.now;
         }
-        let is_stalled = state.now.since(self.durable.1) >= state.config.disk_stall_max;
+        let is_stalled = state.now.since(self.disk_progress_at) >= state.config.disk_stall_max;
         let has_quorum = state.leadership().is_some_and(|leadership| leadership.reaches_quorum(state));
         state.config.check_quorum && (!has_quorum || is_stalled)
     }
 
+    /// Adds what a model checker must tell apart. Times are left out.
     pub(crate) fn hash(&self, state: &State, hasher: &mut impl Hasher) {
         self.own_vote.is_some().hash(hasher);
         if let RoleKind::PreCandidate | RoleKind::Candidate = state.role() {
@@ -303,7 +329,8 @@ impl Election {
     }
 }
 
-fn is_eager(state: &State) -> bool {
+/// Whether this node was chosen to lead a group that has just been created, and so waits for no election timeout.
+fn campaigns_at_once(state: &State) -> bool {
     let config = &state.config;
     config.campaigns_first
         && config.pre_vote
@@ -315,8 +342,11 @@ fn random_deadline(state: &mut State) -> Time {
     state.now + state.rng.duration(state.config.election_timeout_min..state.config.election_timeout_max)
 }
 
-/// A voter whose removal is not committed may hold the only log that can win (Ongaro's thesis, 4.2.2).
-fn may_campaign(state: &State) -> bool {
+/// Whether this node has a vote, or may form the cluster.
+///
+/// A voter whose removal is not committed campaigns too, because it may hold the only log that can win (Ongaro's thesis,
+/// section 4.2.2).
+fn can_be_elected(state: &State) -> bool {
     let log = &state.log;
     let latest = state.configuration();
     state.has_vote_in(latest)

@@ -51,11 +51,14 @@ impl LeaderTransfer {
         self.attempt(state, target);
     }
 
+    /// Begins a transfer to the best voter, if one can lead.
     pub(crate) fn begin_to_any(&mut self, state: &mut State) {
-        successor(state).into_iter().for_each(|target| self.begin(state, target));
+        if let Some(target) = successor(state) {
+            self.begin(state, target);
+        }
     }
 
-    /// A target that may stop would hand the leadership back.
+    /// Begins a transfer, unless the leader must stay. A target that may stop is refused, because it would hand the leadership back.
     pub(crate) fn begin(&mut self, state: &mut State, target: NodeId) {
         let peer = state.leadership().and_then(|leadership| leadership.peer(target));
         if !self.is_held && peer.is_some_and(|peer| !peer.is_absent(state)) {
@@ -77,14 +80,17 @@ impl LeaderTransfer {
         self.attempt = Some(Attempt { target, began: state.now, draining, ordered_at: None });
     }
 
+    /// A follower has no forwarded proposal in flight.
     pub(crate) fn drained(&mut self, follower: NodeId) {
         if let Some(attempt) = &mut self.attempt {
             attempt.draining.remove(&follower);
         }
     }
 
+    /// Orders the target's election once its log is complete, or gives up after an election timeout.
     pub(crate) fn advance(&mut self, state: &mut State) {
-        let (Some(attempt), Some(leadership)) = (&mut self.attempt, state.leadership()) else { return };
+        let Some(attempt) = &mut self.attempt else { return };
+        let Some(leadership) = state.leadership() else { return };
         let elapsed = state.now.since(attempt.began);
         if elapsed >= state.config.election_timeout_max {
             // Writes get a turn before the next attempt.
@@ -95,6 +101,7 @@ impl LeaderTransfer {
             }
             return;
         }
+        // A follower that does not answer must not block the transfer.
         if elapsed >= state.config.election_timeout_min / 2 {
             attempt.draining.clear();
         }
@@ -119,6 +126,7 @@ pub(crate) fn successor(state: &State) -> Option<NodeId> {
     able.max_by_key(|(_, peer)| (!peer.is_absent(state), peer.matched, peer.heard)).map(|(node, _)| *node)
 }
 
+/// Whether a peer is a voter that has caught up and is not damaged. Format 1 has no transfers.
 fn can_lead(state: &State, leadership: &Leadership, node: NodeId, peer: &Progress) -> bool {
     let current = state.configuration();
     let is_voter = peer.store.is_some_and(|store| current.binds(&current.voters, node, store));

@@ -32,6 +32,7 @@ impl Grant {
 
     /// Grants a lease if this node's clock has a drift bound. Returns its duration in milliseconds, or zero.
     pub(super) fn extend(&mut self, state: &mut State, requested_ms: u32) -> u32 {
+        // This node's clock may run fast, so it holds the grant for longer than it was asked to.
         let (granted_ms, hold) = match state.config.lease_drift_ppm {
             Some(drift) if requested_ms <= LEASE_MS_MAX => {
                 (requested_ms, scale(requested_ms, MILLION + drift))
@@ -57,6 +58,7 @@ pub(super) fn request_ms(config: &Config) -> u32 {
 pub(super) fn grant_expiry(state: &State, round: u64, granted_ms: u32) -> Option<Time> {
     let drift = state.config.lease_drift_ppm.filter(|_| granted_ms > 0)?;
     let sent = Time::from_nanos(round).min(state.now);
+    // The leader's clock may run slow, so it relies on less than was granted.
     Some(sent + scale(granted_ms.min(request_ms(&state.config)), MILLION - drift))
 }
 

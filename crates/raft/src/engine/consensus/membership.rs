@@ -85,6 +85,7 @@ pub(crate) fn is_settled(state: &State) -> bool {
 
 /// Appends a configuration, which takes effect at once. A leader starts to replicate to the new members.
 pub(crate) fn append_configuration(state: &mut State, mut next: Configuration) {
+    debug_assert!(state.configuration().version <= state.log.commit(), "one configuration changes at a time");
     let index = state.log.last() + 1;
     next.version = index;
     state.append_payload(EntryPayload::Membership(next.to_membership()));

@@ -21,33 +21,42 @@ use crate::types::read_token::ReadToken;
 /// This node's pending reads, by stage.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Reads {
-    waiting: VecDeque<Ticket>,
+    /// Not yet part of a round, or of a request to the leader.
+    waiting: VecDeque<PendingRead>,
     /// Asked of the leader, as this node's request number `sequence`.
-    asked: Vec<Ticket>,
+    asked: Vec<PendingRead>,
     sequence: u64,
     asked_at: Option<Time>,
     /// Confirmed, and waiting for this index to be handed to the state machine.
-    confirmed: BTreeMap<Index, Vec<Ticket>>,
+    confirmed: BTreeMap<Index, Vec<PendingRead>>,
+    /// The number of reads in all stages.
     count: usize,
-    /// The next check for timeouts.
-    sweep: Option<Time>,
+    next_timeout_check: Option<Time>,
     /// On a leader: the round in flight.
     round: Option<Round>,
     /// On a leader: each follower's newest request for the next round.
-    requests: BTreeMap<NodeId, (BootId, u64)>,
+    requests: BTreeMap<NodeId, Request>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Ticket {
+struct PendingRead {
     id: ReadId,
     level: ReadLevel,
     deadline: Time,
 }
 
-impl Ticket {
+impl PendingRead {
+    /// Whether the read's token comes from another cluster than this node's state.
     fn is_foreign(&self, own: ReadToken) -> bool {
         matches!(self.level, ReadLevel::Sequential(token) if !token.is_related(own))
     }
+}
+
+/// A follower's request for a read index.
+#[derive(Clone, Copy, Debug)]
+struct Request {
+    boot: BootId,
+    sequence: u64,
 }
 
 /// A leader's round of confirmation.
@@ -56,32 +65,32 @@ struct Round {
     number: u64,
     /// What was committed when the round began.
     index: Index,
-    own: Vec<Ticket>,
-    requests: BTreeMap<NodeId, (BootId, u64)>,
+    own: Vec<PendingRead>,
+    requests: BTreeMap<NodeId, Request>,
 }
 
 impl Reads {
     /// Queues the reads that were sent to the old leader again. The next request's number excludes its late answer.
     pub(super) fn leader_changed(&mut self) {
         let asked = std::mem::take(&mut self.asked);
-        for ticket in asked.into_iter().rev() {
-            self.waiting.push_front(ticket);
+        for read in asked.into_iter().rev() {
+            self.waiting.push_front(read);
         }
         self.asked_at = None;
     }
 
-    fn confirm(&mut self, index: Index, reads: impl IntoIterator<Item = Ticket>) {
+    fn confirm(&mut self, index: Index, reads: impl IntoIterator<Item = PendingRead>) {
         self.confirmed.entry(index).or_default().extend(reads);
     }
 
     pub(crate) fn deadline(&self) -> Option<Time> {
-        self.sweep
+        self.next_timeout_check
     }
 
     /// Whether the leader has left a read unanswered for an election timeout.
     pub(crate) fn awaits_leader(&self, state: &State) -> bool {
-        self.asked.first().is_some_and(|ticket| {
-            ticket.deadline + state.config.election_timeout_max <= state.now + state.config.read_timeout
+        self.asked.first().is_some_and(|read| {
+            read.deadline + state.config.election_timeout_max <= state.now + state.config.read_timeout
         })
     }
 
@@ -91,22 +100,23 @@ impl Reads {
         self.count == 0 && self.round.is_none() && self.requests.is_empty()
     }
 
+    /// Starts a read. A token or a lease gives its index at once, and any other read waits for a round.
     pub(crate) fn read(&mut self, state: &mut State, applying: &Applying, id: ReadId, level: ReadLevel) {
         if self.count >= state.config.reads_max {
             return state.outbox.push(Output::ReadFailed { id, error: ReadError::Overloaded });
         }
-        let ticket = Ticket { id, level, deadline: state.now + state.config.read_timeout };
+        let read = PendingRead { id, level, deadline: state.now + state.config.read_timeout };
         match level {
-            ReadLevel::Sequential(_) if ticket.is_foreign(applying.read_token(state)) => {
+            ReadLevel::Sequential(_) if read.is_foreign(applying.read_token(state)) => {
                 return state.outbox.push(Output::ReadFailed { id, error: ReadError::ForeignToken });
             }
-            ReadLevel::Sequential(token) => self.confirm(token.index, [ticket]),
-            ReadLevel::Lease if holds_lease(state) => self.confirm(state.log.commit(), [ticket]),
-            ReadLevel::Lease | ReadLevel::Linearizable => self.waiting.push_back(ticket),
+            ReadLevel::Sequential(token) => self.confirm(token.index, [read]),
+            ReadLevel::Lease if holds_lease(state) => self.confirm(state.log.commit(), [read]),
+            ReadLevel::Lease | ReadLevel::Linearizable => self.waiting.push_back(read),
         }
         self.count += 1;
-        let sweep = state.now + state.config.heartbeat_interval;
-        self.sweep.get_or_insert(sweep);
+        let next_timeout_check = state.now + state.config.heartbeat_interval;
+        self.next_timeout_check.get_or_insert(next_timeout_check);
     }
 
     /// Starts a round as the leader, or asks the leader for one.
@@ -128,7 +138,7 @@ impl Reads {
         self.asked_at = Some(state.now);
         let boot = state.boot;
         let sequence = self.sequence;
-        let accept_lease = self.asked.iter().all(|ticket| ticket.level == ReadLevel::Lease);
+        let accept_lease = self.asked.iter().all(|read| read.level == ReadLevel::Lease);
         if accept_lease && !state.log.committed_configuration().is_format_1() {
             state.send_control(leader, Control::LeaseRead { boot, sequence });
         } else {
@@ -136,6 +146,7 @@ impl Reads {
         }
     }
 
+    /// Answers a follower from the lease or, without one, after a round.
     pub(crate) fn lease_read_requested(
         &mut self,
         state: &mut State,
@@ -151,15 +162,16 @@ impl Reads {
         }
     }
 
+    /// Notes a follower's request for the next round. The round in flight may have begun before the follower's read did.
     pub(super) fn index_requested(&mut self, state: &mut State, from: NodeId, boot: BootId, sequence: u64) {
         replication::call_forwarded(state, from);
         let Some(leadership) = state.leadership() else {
             return state.send(from, Payload::ReadIndexReply { boot, sequence, index: None });
         };
         if leadership.peer(from).is_some() {
-            let newest = self.requests.entry(from).or_insert((boot, sequence));
-            if newest.0 != boot || newest.1 < sequence {
-                *newest = (boot, sequence);
+            let newest = self.requests.entry(from).or_insert(Request { boot, sequence });
+            if newest.boot != boot || newest.sequence < sequence {
+                *newest = Request { boot, sequence };
             }
         }
     }
@@ -167,6 +179,7 @@ impl Reads {
     /// Begins a round if a read waits, no round is in flight, and the commit index is known to be current.
     fn start_round(&mut self, state: &mut State, replication: &mut Replication) {
         let is_wanted = !self.waiting.is_empty() || !self.requests.is_empty();
+        // Before that, a new leader's commit index may be behind its predecessor's (Raft, section 8).
         let is_informed =
             state.leadership().is_some_and(|leadership| leadership.has_committed_in_term(state));
         if !is_wanted || self.round.is_some() || !is_informed {
@@ -178,6 +191,7 @@ impl Reads {
             own: self.waiting.drain(..).collect(),
             requests: std::mem::take(&mut self.requests),
         });
+        // A single voter is its own quorum.
         self.finish_round(state);
     }
 
@@ -188,11 +202,12 @@ impl Reads {
     /// Ends the round if a quorum has confirmed it.
     pub(super) fn finish_round(&mut self, state: &mut State) {
         let Some(leadership) = state.leadership() else { return };
+        // A quorum was still in this term after the round began, so no later leader had committed anything by then.
         let confirmed = || leadership.quorum_value(state, u64::MAX, |peer| peer.round);
         let done = self.round.take_if(|round| round.number <= confirmed());
         let Some(Round { index, own, requests, .. }) = done else { return };
         self.confirm(index, own);
-        for (node, (boot, sequence)) in requests {
+        for (node, Request { boot, sequence }) in requests {
             state.send(node, Payload::ReadIndexReply { boot, sequence, index: Some(index) });
         }
     }
@@ -200,11 +215,13 @@ impl Reads {
     /// Queues this node's reads of the unfinished round again. The followers repeat their own.
     pub(super) fn stepped_down(&mut self) {
         self.requests.clear();
-        for ticket in self.round.take().into_iter().flat_map(|round| round.own).rev() {
-            self.waiting.push_front(ticket);
+        let Some(round) = self.round.take() else { return };
+        for read in round.own.into_iter().rev() {
+            self.waiting.push_front(read);
         }
     }
 
+    /// The leader's answer counts only for the request in flight. An earlier answer could be older than the reads.
     pub(super) fn index_received(&mut self, sequence: u64, index: Index) {
         if sequence == self.sequence && self.asked_at.take().is_some() {
             let asked = std::mem::take(&mut self.asked);
@@ -220,13 +237,13 @@ impl Reads {
         let own = applying.read_token(state);
         let mut held = Vec::new();
         while let Some(ready) = self.confirmed.first_entry().filter(|first| *first.key() <= own.index) {
-            for ticket @ Ticket { id, level, .. } in ready.remove() {
+            for read @ PendingRead { id, level, .. } in ready.remove() {
                 if !hooks.may_serve_read(state, level) {
-                    held.push(ticket);
+                    held.push(read);
                     continue;
                 }
                 self.count -= 1;
-                state.outbox.push(match ticket.is_foreign(own) {
+                state.outbox.push(match read.is_foreign(own) {
                     true => Output::ReadFailed { id, error: ReadError::ForeignToken },
                     false => Output::ReadReady { id },
                 });
@@ -245,7 +262,7 @@ impl Reads {
         refusal: impl FnOnce(&State) -> Option<ReadError>,
     ) {
         let now = state.now;
-        if self.sweep.is_none_or(|sweep| sweep > now) {
+        if self.next_timeout_check.is_none_or(|next_timeout_check| next_timeout_check > now) {
             return;
         }
         if let (Some(leader), Some(asked_at)) = (state.leader(), self.asked_at) {
@@ -255,32 +272,31 @@ impl Reads {
         }
         let own = applying.read_token(state);
         let mut failed = Vec::new();
-        let timed_out = state.problem().map_or(ReadError::TimedOut, |_| ReadError::Misconfigured);
+        let timed_out =
+            if state.problem().is_some() { ReadError::Misconfigured } else { ReadError::TimedOut };
         // A read that has just arrived may need nothing that this node lacks.
         let refusal = refusal(state);
         let recent = now + state.config.read_timeout;
-        let has_waited = |ticket: &Ticket| ticket.deadline + state.config.heartbeat_interval <= recent;
-        let mut keep = |ticket: &Ticket| {
-            if ticket.is_foreign(own) {
-                failed.push((ticket.id, ReadError::ForeignToken));
-            } else if let Some(error) = refusal.clone().filter(|_| has_waited(ticket)) {
-                failed.push((ticket.id, error));
-            } else if ticket.deadline <= now {
-                failed.push((ticket.id, timed_out.clone()));
-            } else {
-                return true;
-            }
+        let has_waited = |read: &PendingRead| read.deadline + state.config.heartbeat_interval <= recent;
+        let mut keep = |read: &PendingRead| {
+            let error = match &refusal {
+                _ if read.is_foreign(own) => ReadError::ForeignToken,
+                Some(error) if has_waited(read) => error.clone(),
+                _ if read.deadline <= now => timed_out.clone(),
+                _ => return true,
+            };
+            failed.push((read.id, error));
             false
         };
         self.waiting.retain(&mut keep);
         self.asked.retain(&mut keep);
-        for tickets in self.confirmed.values_mut() {
-            tickets.retain(&mut keep);
+        for reads in self.confirmed.values_mut() {
+            reads.retain(&mut keep);
         }
         if let Some(round) = &mut self.round {
             round.own.retain(&mut keep);
         }
-        self.confirmed.retain(|_, tickets| !tickets.is_empty());
+        self.confirmed.retain(|_, reads| !reads.is_empty());
         if self.asked.is_empty() {
             self.asked_at = None;
         }
@@ -288,7 +304,7 @@ impl Reads {
             self.count -= 1;
             state.outbox.push(Output::ReadFailed { id, error });
         }
-        self.sweep = (self.count > 0).then_some(now + state.config.heartbeat_interval);
+        self.next_timeout_check = (self.count > 0).then_some(now + state.config.heartbeat_interval);
     }
 }
 

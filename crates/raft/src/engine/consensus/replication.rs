@@ -1,4 +1,9 @@
 //! Log replication on the leader: heartbeats, acknowledgements and the commit index (Raft, sections 5.3 and 5.4).
+//!
+//! The leader keeps a [`Progress`] for each peer, in one of three [modes](Mode). It probes with one append at a time until it has
+//! found where the peer's log matches its own. It then pipelines appends. A peer that needs discarded entries gets a snapshot.
+//!
+//! [`append`] and [`snapshot`] send, this file handles the replies, and [`follower`] is the receiving side.
 
 mod append;
 mod backlog;
@@ -68,6 +73,7 @@ impl Replication {
         let commit = state.log.commit();
         let Some(leadership) = state.leadership_mut() else { return };
         let notify = |(node, peer): (&NodeId, &mut Progress)| {
+            // Beyond `matched`, the peer's log may still hold other entries than the leader's.
             peer.commit_sent = commit.min(peer.matched);
             (*node, peer.commit_sent)
         };
@@ -102,6 +108,7 @@ impl Replication {
     /// committed only with one of this term after them (Raft, section 5.4.2 and figure 8).
     pub(super) fn advance_commit(&mut self, state: &mut State) {
         let Some(leadership) = state.leadership() else { return };
+        // The leader counts for the entries that its own disk has synced, like any other voter.
         let index = leadership.quorum_value(state, state.log.stable(), |peer| peer.matched);
         if index > state.log.commit() && state.log.term(index) == Some(state.term()) {
             state.commit_to(index);
@@ -109,6 +116,7 @@ impl Replication {
         }
     }
 
+    /// A peer's log matches the leader's up to `matched`, and is durable that far.
     pub(super) fn append_accepted(&mut self, state: &mut State, from: NodeId, matched: Index) {
         if matched > state.log.last() {
             return state.refuse(from, "an acknowledgement of entries that were never sent");
@@ -131,6 +139,8 @@ impl Replication {
         }
     }
 
+    /// Records the round that a peer has confirmed, and the lease that it has granted. `last` is the end of the peer's log.
+    ///
     /// Returns false if the reply is invalid.
     pub(super) fn heartbeat_answered(
         &self,
@@ -169,6 +179,7 @@ impl Replication {
         is_installed
     }
 
+    /// Adds what a model checker must tell apart. Times are left out.
     pub(crate) fn hash(&self, state: &State, hasher: &mut impl Hasher) {
         let Some(leadership) = state.leadership() else { return };
         for (node, peer) in leadership.peers.iter() {
@@ -195,16 +206,21 @@ pub(super) fn peer_heard(state: &mut State, from: NodeId, store: StoreId, counts
     if !is_new {
         return true;
     }
-    state.leadership_mut().into_iter().for_each(|leadership| leadership.settled = None);
+    // The new store may need a membership change to get its vote.
+    if let Some(leadership) = state.leadership_mut() {
+        leadership.settled = None;
+    }
     if let Some(known) = state.bound_store(from).filter(|known| *known != store) {
         state.event(Event::StoreChanged { node: from, known, now: store });
     }
     true
 }
 
+/// A peer lacks the entry at `previous`, so the leader probes further back. `hint` is the peer's last entry that could match.
 pub(super) fn append_rejected(state: &mut State, from: NodeId, previous: Index, hint: EntryId) {
     let possible = state.log.last_possible_match(hint.index, hint.term);
     let Some(peer) = peer(state, from) else { return };
+    // A rejection can be delayed or repeated. Only one that answers an append in flight moves `next` back.
     let is_stale = match peer.mode {
         Mode::Probe { .. } => previous.checked_add(1) != Some(peer.next),
         Mode::Replicate => previous <= peer.matched || previous >= peer.next,
@@ -226,7 +242,8 @@ pub(crate) fn call_forwarded(state: &mut State, from: NodeId) {
     }
 }
 
-/// The mark outlasts the time for which a stopped peer still counts as reachable.
+/// Notes that a peer may stop, or has a stalled disk. The mark outlasts the time for which a stopped peer still counts as
+/// reachable.
 pub(crate) fn peer_is_absent(state: &mut State, node: NodeId) {
     let until = state.now + state.config.election_timeout_max.saturating_mul(2);
     if let Some(peer) = peer(state, node) {
@@ -234,6 +251,7 @@ pub(crate) fn peer_is_absent(state: &mut State, node: NodeId) {
     }
 }
 
+/// Notes that a peer must not be asked to lead before `until`.
 pub(crate) fn peer_is_damaged(state: &mut State, node: NodeId, until: Time) {
     if let Some(peer) = peer(state, node) {
         peer.damaged_until = until;

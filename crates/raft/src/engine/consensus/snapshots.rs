@@ -1,4 +1,7 @@
 //! Takes snapshots, compacts the log behind them, and installs those from a leader (Raft, section 7).
+//!
+//! Each node takes its own snapshots, and [`compaction`] decides when. A follower receives one in [`download`]. The leader's side of
+//! that is in [`replication`](super::replication).
 
 pub(crate) mod compaction;
 mod download;
@@ -24,8 +27,9 @@ pub(crate) struct Snapshotting {
     incoming: Incoming,
     /// The calls that wait for a snapshot, each with the index that it must cover.
     requests: Vec<(u64, Index)>,
-    /// For a repair: an index that a snapshot must cover, and one through which the log is then to be discarded.
+    /// An index that a snapshot must cover, whether or not one is due.
     required: Index,
+    /// The index through which the log is to be discarded once that snapshot exists.
     unwanted: Option<Index>,
 }
 
@@ -61,10 +65,12 @@ impl Snapshotting {
         self.required
     }
 
+    /// Asks for a snapshot that covers this index, as soon as that is applied.
     pub(crate) fn require(&mut self, index: Index) {
         self.required = self.required.max(index);
     }
 
+    /// Like [`require`](Self::require), and then discards the log through this index.
     pub(crate) fn require_without_log(&mut self, index: Index) {
         self.require(index);
         self.unwanted = Some(index);
@@ -101,6 +107,7 @@ impl Snapshotting {
         self.compaction.follower_installed(node);
     }
 
+    /// An operator asks for a snapshot of all that is committed.
     pub(crate) fn request(&mut self, state: &mut State, id: u64) {
         if self.requests.len() >= CALLS_MAX {
             return state.outbox.push(EngineOutput::AdminDone { id, result: Err(AdminError::Overloaded) });
@@ -112,7 +119,9 @@ impl Snapshotting {
     #[inline]
     pub(crate) fn flush(&mut self, state: &mut State, applying: &Applying, hooks: &impl Hooks) {
         if self.required <= state.log.snapshot().index {
-            self.unwanted.take_if(|through| self.compaction.discard_unless_needed(state, *through));
+            if self.unwanted.is_some_and(|through| self.compaction.discard_unless_needed(state, through)) {
+                self.unwanted = None;
+            }
         } else if self.required <= applying.dispatched() {
             self.compaction.start(state, applying);
         }
@@ -170,6 +179,7 @@ impl Snapshotting {
         state.install_snapshot(snapshot, configuration);
         self.compaction.installed(bytes);
         state.outbox.withdraw_restores();
+        // The state machine and the leader both rely on the snapshot, so both wait until it is durable.
         state.outbox.push_after_sync(Output::Restore(meta).into());
         sweep_files(state);
         state.send_after_sync(from, Payload::SnapshotReply { last, progress: SnapshotProgress::Installed });

@@ -65,6 +65,7 @@ pub(crate) struct State {
 #[derive(Clone, Debug)]
 pub(crate) enum Role {
     Follower,
+    /// It asks whether it could win the next term, without entering that term.
     PreCandidate,
     Candidate,
     Leader(Leadership),
@@ -153,6 +154,7 @@ impl State {
         }
     }
 
+    /// Stages the identity, even if it is unchanged.
     pub(crate) fn write_identity(&mut self, identity: Identity) {
         self.identity = identity;
         identity.write(&mut self.hard);
@@ -166,6 +168,7 @@ impl State {
         hash.finish()
     }
 
+    /// The term and the vote. Their newest values may not be durable yet.
     pub(crate) fn hard(&self) -> &HardState {
         &self.hard
     }
@@ -174,6 +177,7 @@ impl State {
         self.hard.term
     }
 
+    /// Moves to a newer term, in which this node has not voted yet.
     pub(super) fn enter_term(&mut self, term: Term) {
         assert!(term > self.hard.term, "terms only grow");
         self.hard.term = term;
@@ -181,11 +185,14 @@ impl State {
         self.outbox.hard_state(&self.hard);
     }
 
+    /// Stages a vote. Send what depends on it with [`State::send_after_hard_state`].
     pub(super) fn vote_for(&mut self, candidate: NodeId) {
+        debug_assert_eq!(self.hard.vote, None, "a node votes once in a term");
         self.hard.vote = Some(candidate);
         self.outbox.hard_state(&self.hard);
     }
 
+    /// Records whether this disk may vote in format 1.
     pub(crate) fn set_standing(&mut self, standing: Standing) {
         self.hard.standing = standing;
         self.outbox.hard_state(&self.hard);
@@ -260,6 +267,7 @@ impl State {
         self.configuration().members.contains(node)
     }
 
+    /// Whether the configuration gives this node a vote on its present store.
     pub(crate) fn has_vote_in(&self, configuration: &Configuration) -> bool {
         configuration.has_vote(self.config.node, self.store())
             && (!configuration.is_format_1() || self.hard.standing == Standing::Voter)
@@ -302,7 +310,12 @@ impl State {
         peers
     }
 
+    /// Appends entries that follow the last one, and stages their write.
     pub(crate) fn append(&mut self, entries: Vec<Entry>) {
+        debug_assert!(
+            entries.last().is_none_or(|entry| entry.id.term <= self.hard.term),
+            "no entry is from a future term"
+        );
         self.log.extend(&entries);
         self.outbox.extend(entries);
     }
@@ -314,6 +327,7 @@ impl State {
 
     /// Drops the entry at `from` and all after it.
     pub(super) fn truncate(&mut self, from: Index) {
+        debug_assert!(!self.is_leader(), "a leader only appends to its log (Leader Append-Only)");
         self.outbox.truncate(from);
         if self.log.truncate(from) {
             self.contacts.truncate(from);
@@ -331,6 +345,7 @@ impl State {
 
     /// Stores a local snapshot. The write also discards the log through `through`; follow with [`State::compact`].
     pub(super) fn store_snapshot(&mut self, last: EntryId, data: Bytes, through: Index) {
+        debug_assert!(through <= last.index, "only entries that the snapshot covers are discarded");
         self.log.set_snapshot(last);
         self.outbox.snapshot(Snapshot { meta: self.snapshot_meta(), data }, through + 1);
     }
@@ -343,6 +358,7 @@ impl State {
 
     /// Replaces the log with a leader's snapshot. Entries after it are kept if the log contains its last entry.
     pub(super) fn install_snapshot(&mut self, snapshot: Snapshot, configuration: Configuration) {
+        debug_assert!(!self.is_leader(), "a leader only appends to its log (Leader Append-Only)");
         let last = snapshot.meta.last;
         if self.log.contains(last) {
             self.outbox.snapshot(snapshot, last.index + 1);
@@ -390,8 +406,10 @@ impl State {
 
     /// The likely reason why no leader is known.
     pub(crate) fn problem(&self) -> Option<Misconfiguration> {
-        let window = self.config.election_timeout_max.saturating_mul(3);
-        self.problems.latest(self.now, window).filter(|_| self.leader.is_none())
+        if self.leader.is_some() {
+            return None;
+        }
+        self.problems.latest(self.now, self.config.election_timeout_max.saturating_mul(3))
     }
 
     pub(crate) fn not_member(&self) -> Misconfiguration {
@@ -402,6 +420,7 @@ impl State {
         self.stopped
     }
 
+    /// Stops the node. The engine handles no further input.
     pub(crate) fn stop(&mut self, reason: Misconfiguration) {
         self.stopped = true;
         self.outbox.push(EngineOutput::Stop(reason));

@@ -50,7 +50,9 @@ impl Takeover {
     pub(super) fn leader_changed(&mut self, state: &State) {
         if state.leader().is_none() {
             self.leaderless_since = state.now;
-        } else if !std::mem::replace(&mut self.has_had_leader, true) {
+        } else if !self.has_had_leader {
+            self.has_had_leader = true;
+            // A leader that was elected without this node shows that the cluster has run on.
             self.may_have_returned &= state.term() > self.first_term && state.hard().vote == state.leader();
         }
     }

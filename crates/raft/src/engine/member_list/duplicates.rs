@@ -18,7 +18,9 @@ impl Duplicates {
     pub(crate) fn observed(&mut self, state: &mut State, node: NodeId) {
         self.reported(state, node);
         if node != state.node() && self.contains(state, node) && state.identity().instance.is_some() {
-            state.peers().into_iter().for_each(|peer| state.send_control(peer, Control::Duplicate(node)));
+            for peer in state.peers() {
+                state.send_control(peer, Control::Duplicate(node));
+            }
         }
     }
 
@@ -33,7 +35,9 @@ impl Duplicates {
     }
 
     pub(crate) fn mark(&self, state: &State, mut members: Members) -> Members {
-        members.nodes.iter_mut().for_each(|member| member.duplicate = self.contains(state, member.id));
+        for member in &mut members.nodes {
+            member.duplicate = self.contains(state, member.id);
+        }
         members
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use quorate_core::{BootId, NodeId, Time};
 
-use super::quarantine::{Quarantine, memory};
+use super::quarantine::{Quarantine, report_lifetime};
 use crate::engine::consensus::State;
 use crate::engine::handshake::Sender;
 use crate::types::entry::{Index, Term};
@@ -39,7 +39,7 @@ impl Confirmations {
         let term = state.term();
         let at = state.now;
         let commit = state.log.commit();
-        let is_recent = |time: Time| at.since(time) <= memory(state).saturating_mul(3);
+        let is_recent = |time: Time| at.since(time) <= report_lifetime(state).saturating_mul(3);
         self.0.retain(|_, request| request.term == term && is_recent(request.at));
         let from = sender.node;
         let previous = self.0.remove(&sender.node);
@@ -47,12 +47,11 @@ impl Confirmations {
         // Groups that share a log must all choose the same node.
         let has_turn = !is_voting || self.0.range(..from).all(|(_, other)| !other.is_voting);
         let holds_log = |node: NodeId, since: &Request| match leadership.peer(node) {
-            _ if node == from || quarantine.holds(state, node) => None,
+            _ if node == from || quarantine.has_peer(state, node) => None,
             _ if self.0.get(&node).and_then(|other| other.confirmed).is_some_and(is_recent) => None,
-            Some(peer) => peer.store.filter(|_| peer.heard > Some(since.at) && peer.matched >= since.commit),
-            None => {
-                Some(state.store()).filter(|_| node == state.node() && state.log.stable() >= since.commit)
-            }
+            Some(peer) if peer.heard > Some(since.at) && peer.matched >= since.commit => peer.store,
+            None if node == state.node() && state.log.stable() >= since.commit => Some(state.store()),
+            _ => None,
         };
         let is_confirmed = has_turn
             && !quarantine.is_active()

@@ -60,6 +60,7 @@ impl Quarantine {
         state.event(Event::Quarantined { cause });
     }
 
+    /// Stops applying entries until a snapshot arrives that is newer than all that this node has applied.
     pub(super) fn enforce(&mut self, state: &mut State, applying: &mut Applying) {
         self.floor = self.floor.max(applying.dispatched() + 1);
         self.rebuild_from = Some(self.floor);
@@ -87,9 +88,11 @@ impl Quarantine {
 
     /// Tells all peers, and thereby asks the leader for a snapshot. Stops the node if no voter can give one.
     pub(super) fn announce(&mut self, state: &mut State) {
-        let from = self
-            .rebuild_from
-            .map_or(RESTORING, |from| if state.now < self.next_rebuild { NOT_YET } else { from });
+        let from = match self.rebuild_from {
+            None => RESTORING,
+            Some(_) if state.now < self.next_rebuild => NOT_YET,
+            Some(from) => from,
+        };
         let peers = BTreeSet::from_iter(state.peers().into_iter().chain(state.leader()));
         for peer in peers {
             if peer != state.node() {
@@ -104,12 +107,18 @@ impl Quarantine {
                 .and_then(|leadership| leadership.peer(node))
                 .is_some_and(|peer| peer.receives_snapshot() && peer.is_reachable(state))
         };
-        let has_none = from != RESTORING
+        let has_no_source = from != RESTORING
             && state.has_vote_in(current)
             && sources()
-                .all(|node| node == state.node() || self.holds(state, node) || is_too_far_behind(node));
-        self.no_source_since = has_none.then(|| self.no_source_since.unwrap_or(state.now));
-        if self.no_source_since.is_some_and(|since| state.now.since(since) > memory(state).saturating_mul(2))
+                .all(|node| node == state.node() || self.has_peer(state, node) || is_too_far_behind(node));
+        if has_no_source {
+            self.no_source_since.get_or_insert(state.now);
+        } else {
+            self.no_source_since = None;
+        }
+        if self
+            .no_source_since
+            .is_some_and(|since| state.now.since(since) > report_lifetime(state).saturating_mul(2))
         {
             let hint = match (state.driver.is_on_disk, state.log.snapshot().index) {
                 (true, 0) => "; this log is complete, so first try moving only the database away",
@@ -130,8 +139,8 @@ impl Quarantine {
     }
 
     /// Whether a peer is quarantined.
-    pub(super) fn holds(&self, state: &State, node: NodeId) -> bool {
-        self.peers.get(&node).is_some_and(|at| state.now.since(*at) <= memory(state))
+    pub(super) fn has_peer(&self, state: &State, node: NodeId) -> bool {
+        self.peers.get(&node).is_some_and(|at| state.now.since(*at) <= report_lifetime(state))
     }
 }
 
@@ -141,7 +150,7 @@ pub(crate) fn record_quarantine(state: &mut State, quarantined: bool) {
 }
 
 /// How long a peer's repeated message counts.
-pub(super) fn memory(state: &State) -> Duration {
+pub(super) fn report_lifetime(state: &State) -> Duration {
     state.config.election_timeout_max.saturating_mul(2)
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use quorate_core::{NodeId, Time};
 
-use super::quarantine::memory;
+use super::quarantine::report_lifetime;
 
 use crate::engine::consensus::{State, is_from_leader};
 use crate::types::envelope::{Contents, Control, Envelope, LogState, Repair};
@@ -25,9 +25,8 @@ pub(super) struct Suspension {
 impl Suspension {
     pub(super) fn new(state: &State, voters: Vec<NodeId>) -> Self {
         // A cluster that began with one node has probably grown.
-        let initial =
-            Some(state.config.initial_members()).filter(|initial| voters.is_empty() && initial.len() > 1);
-        let voters = initial.unwrap_or(voters);
+        let initial = state.config.initial_members();
+        let voters = if voters.is_empty() && initial.len() > 1 { initial } else { voters };
         let peers = state.peers().into_iter().chain(voters.iter().copied());
         let peers = peers.filter(|peer| *peer != state.node()).map(|peer| (peer, false)).collect();
         Self { peers, voters, until: None, evidence_until: Time::ZERO }
@@ -49,14 +48,16 @@ impl Suspension {
         {
             self.peers.insert(from, header.log == LogState::Empty);
             let has_leader = envelope.message().is_some_and(|message| is_from_leader(&message.payload));
-            self.until.take_if(|_| has_leader && self.evidence_until <= state.now);
+            if has_leader && self.evidence_until <= state.now {
+                self.until = None;
+            }
         }
         is_handled
     }
 
     pub(super) fn majority_lost(&mut self, state: &State) {
         self.until.get_or_insert(state.now + state.config.change_timeout);
-        self.evidence_until = state.now + memory(state).saturating_mul(2);
+        self.evidence_until = state.now + report_lifetime(state).saturating_mul(2);
     }
 
     /// This many processes, itself included, have no log.
@@ -76,9 +77,9 @@ impl Suspension {
         if 2 * self.voters.iter().filter(has_no_log).count() >= self.voters.len().max(1) {
             self.majority_lost(state);
         }
-        self.peers
-            .keys()
-            .for_each(|peer| state.send_control(*peer, Control::Repair(Repair::LogDamaged(state.boot))));
+        for peer in self.peers.keys() {
+            state.send_control(*peer, Control::Repair(Repair::LogDamaged(state.boot)));
+        }
         match self.until.filter(|until| *until <= state.now) {
             None => Ok(()),
             Some(_) if self.evidence_until > Time::ZERO => Err("too many voters have lost or damaged logs"),

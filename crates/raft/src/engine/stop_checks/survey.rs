@@ -66,7 +66,9 @@ impl Survey {
         let newest = self.answers.values().flatten().max_by_key(|voter| voter.term);
         for node in other_voters(state) {
             match self.store_of(state, node, newest.map_or(0, |voter| voter.term)) {
-                Ok(store) => drop(ready.insert(node, store)),
+                Ok(store) => {
+                    ready.insert(node, store);
+                }
                 Err(problem) => problems.push(format!("node {node} {problem}")),
             }
         }

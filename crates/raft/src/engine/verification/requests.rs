@@ -2,9 +2,9 @@
 
 use quorate_core::NodeId;
 
-use super::Verification;
 use super::round::{Verdict, is_unexplained};
 use super::startup::Startup;
+use super::{GivenDigest, Verification};
 use crate::engine::ReadLevel;
 use crate::engine::consensus::State;
 use crate::types::entry::Index;
@@ -32,19 +32,22 @@ impl Verification {
         self.startup.leader_reported();
     }
 
+    /// Asks the leader for a verdict, or compares the digest that a quorum has with its own. `applied` is `None` while the log
+    /// catches up.
     #[cold]
     pub(crate) fn continue_start(&mut self, state: &mut State, applied: Option<Index>) {
         let is_enforced = self.is_enforced(state);
-        if let (Startup::Computing(index, agreed), Some((_, Some(own)))) = (self.startup, self.requested) {
+        let answer = self.requested.and_then(|request| request.answer);
+        if let (Startup::Computing(index, agreed), Some(own)) = (self.startup, answer) {
             // Another application version may explain a difference, but only a rebuild is sure to be right.
             let is_contradicted = own.is_some_and(|own| is_unexplained(self.has_type_layout, own, agreed));
-            self.answered = own.map(|_| (index, is_contradicted));
+            self.answered = own.map(|_| GivenDigest { index, is_contradicted });
             self.is_unconfirmed = own.is_none();
             self.has_no_match = false;
             self.startup = if own.is_some() { Startup::Done } else { Startup::CatchingUp };
-        } else if let (true, Some(leader)) = (self.startup.poll(state, is_enforced, applied), state.leader())
-        {
-            self.send(state, leader, Comparison::Request(self.answered.map_or(0, |(index, _)| index)));
+        } else if self.startup.poll(state, is_enforced, applied) {
+            let Some(leader) = state.leader() else { return };
+            self.send(state, leader, Comparison::Request(self.answered.map_or(0, |given| given.index)));
             if !state.is_leader() {
                 state.send_control(leader, Control::Query { boot: state.boot, sequence: 0 });
             }
@@ -64,7 +67,7 @@ impl Verification {
                 state.dirty = true;
             }
             Comparison::Agreed(index, digest)
-                if self.is_unconfirmed && self.requested.is_some_and(|(at, _)| at == index) =>
+                if self.is_unconfirmed && self.requested.is_some_and(|request| request.index == index) =>
             {
                 self.startup = Startup::Computing(index, digest);
                 state.dirty = true;
@@ -72,9 +75,9 @@ impl Verification {
             Comparison::Running(0) => self.startup.leader_is_comparing(state.now),
             Comparison::Running(index) => {
                 self.startup.leader_is_comparing(state.now);
-                match self.requested.filter(|(at, _)| *at == index) {
+                match self.requested.filter(|request| request.index == index).map(|request| request.answer) {
                     None => self.digest_requested(state, index),
-                    Some((_, Some(digest))) if from != state.node() => {
+                    Some(Some(digest)) if from != state.node() => {
                         state.send_control(from, Control::Digest(index, digest))
                     }
                     Some(_) => {}
@@ -112,13 +115,16 @@ impl Verification {
         let mut asked = state.peers();
         let running = Comparison::Running(round.index);
         asked.retain(|peer| *peer != node && !round.digests.contains_key(peer));
-        asked.into_iter().chain([node]).for_each(|to| self.send(state, to, running));
+        for to in asked.into_iter().chain([node]) {
+            self.send(state, to, running);
+        }
     }
 
     pub(super) fn send(&mut self, state: &mut State, to: NodeId, message: Comparison) {
-        match to == state.node() {
-            true => self.comparison_received(state, to, message),
-            false => state.send_control(to, Control::Comparison(message)),
+        if to == state.node() {
+            self.comparison_received(state, to, message);
+        } else {
+            state.send_control(to, Control::Comparison(message));
         }
     }
 }

@@ -303,7 +303,7 @@ impl Engine {
 
     fn report_backup(&mut self) {
         let Some(backup) = self.parts.verification.backup else { return };
-        let Some(leader) = self.state.leader().filter(|_| !self.state.is_leader()) else { return };
+        let Some(leader) = self.state.leader().filter(|leader| *leader != self.state.node()) else { return };
         let message = match backup.has_succeeded {
             Some(true) => Dispute::BackedUp(backup.number),
             Some(false) => Dispute::BackupFailed(backup.number),

@@ -10,7 +10,7 @@ use crate::engine::consensus::State;
 use crate::types::entry::{Index, Term};
 use crate::types::envelope::Comparison;
 
-/// A [tag](digest_tag) and a digest. Equal states may have different digests under different tags.
+/// A [tag](digest_tag) and a hash of the state, as messages carry them. Equal states may have different hashes under different tags.
 pub(crate) type Digest = (u32, u64);
 
 /// The application version or, for a serde state, 24 bits of a hash of its types and 8 bits of that version.
@@ -18,9 +18,17 @@ pub(crate) fn digest_tag(version: u32, type_layout: Option<u64>) -> u32 {
     type_layout.map_or(version, |layout| (layout as u32) << 8 | version & 0xFF)
 }
 
+fn tag((tag, _): Digest) -> u32 {
+    tag
+}
+
+pub(super) fn have_same_hash((_, one): Digest, (_, other): Digest) -> bool {
+    one == other
+}
+
 /// Whether two digests differ although the states have the same types, as far as that is known.
 pub(super) fn is_unexplained(has_type_layout: bool, one: Digest, other: Digest) -> bool {
-    one.1 != other.1 && (!has_type_layout || one.0 >> 8 == other.0 >> 8)
+    !have_same_hash(one, other) && (!has_type_layout || tag(one) >> 8 == tag(other) >> 8)
 }
 
 #[derive(Clone, Debug)]
@@ -82,7 +90,7 @@ impl Round {
         let Some(Some(own)) = self.digests.get(&node) else { return false };
         self.digests().count() > 1
             && self.digests().all(|(from, other)| {
-                from == node || (other.0 != own.0 && is_unexplained(self.has_type_layout, other, *own))
+                from == node || (tag(other) != tag(*own) && is_unexplained(self.has_type_layout, other, *own))
             })
             && self.agreed(state).is_none()
     }
@@ -106,19 +114,19 @@ impl Round {
             if node == state.node() { Some(state.store()) } else { state.leadership()?.peer(node)?.store }
         };
         let has_quorum = |digest: &Digest| {
-            state.configuration().has_quorum(|node| {
-                store(node).filter(|_| {
-                    self.digests.get(&node).copied().flatten().is_some_and(|own| own.1 == digest.1)
-                })
-            })
+            let agrees = |node| self.digest_of(node).is_some_and(|given| have_same_hash(given, *digest));
+            state.configuration().has_quorum(|node| if agrees(node) { store(node) } else { None })
         };
         self.digests().map(|(_, digest)| digest).find(has_quorum)
     }
 
+    /// The nodes whose hash differs from the reference, although a node with their tag has that hash.
     pub(super) fn differing_from(&self, reference: Digest) -> impl Iterator<Item = NodeId> {
-        let is_comparable = move |version| self.digests().any(|(_, digest)| digest == (version, reference.1));
+        let is_comparable = move |digest| {
+            self.digests().any(|(_, other)| tag(other) == tag(digest) && have_same_hash(other, reference))
+        };
         self.digests()
-            .filter(move |(_, digest)| digest.1 != reference.1 && is_comparable(digest.0))
+            .filter(move |(_, digest)| !have_same_hash(*digest, reference) && is_comparable(*digest))
             .map(|(node, _)| node)
     }
 
@@ -133,13 +141,16 @@ impl Round {
     /// The nodes that differ from the most common digest of their version. A tie goes to the leader.
     pub(super) fn outliers(&self, leader: NodeId) -> Vec<NodeId> {
         let digests = || self.digests();
-        let support = |of: Digest| digests().filter(|(_, digest)| digest.1 == of.1).count();
+        let support = |of: Digest| digests().filter(|(_, digest)| have_same_hash(*digest, of)).count();
         let reference = |version: u32| {
-            let comparable = digests().filter(|(_, digest)| digest.0 == version);
+            let comparable = digests().filter(|(_, digest)| tag(*digest) == version);
             comparable
                 .max_by_key(|(node, digest)| (support(*digest), *node == leader))
                 .map(|(_, digest)| digest)
         };
-        digests().filter(|(_, digest)| reference(digest.0) != Some(*digest)).map(|(node, _)| node).collect()
+        digests()
+            .filter(|(_, digest)| reference(tag(*digest)) != Some(*digest))
+            .map(|(node, _)| node)
+            .collect()
     }
 }

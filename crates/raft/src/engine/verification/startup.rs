@@ -56,7 +56,7 @@ impl Startup {
             Self::Asking(requests) if requests.next <= now => requests,
             _ => return false,
         };
-        let other = |node| current.voters.get(node).copied().flatten().filter(|_| node != state.node());
+        let other = |node| if node == state.node() { None } else { *current.voters.get(node)? };
         let can_be_outvoted = is_enforced && (current.is_joint() || current.has_quorum(other));
         let is_ignored = now.since(requests.heard) >= patience(state) && requests.reports >= REPORTS_MIN;
         let asks = can_be_outvoted && !is_ignored && requests.rounds <= ROUNDS_MAX;

@@ -11,6 +11,7 @@ use crate::engine::{LoadPurpose, LoadRequest, Output};
 use crate::types::entry::{Entry, EntryId, Index};
 use crate::types::message::Payload;
 
+/// Sends each peer the entries from its `next` index on, and the commit index.
 pub(crate) fn flush_appends(state: &mut State, hooks: &impl Hooks) {
     let mut served = None;
     while let Some(node) = next_peer_to_serve(state, served) {
@@ -46,6 +47,7 @@ fn send_append(state: &mut State, hooks: &impl Hooks, to: NodeId) -> bool {
         Mode::Replicate => false,
     };
     let next = peer.next;
+    // The entries that the peer needs are discarded (Raft, section 7).
     if next <= before.index {
         peer.mode = Mode::Snapshot(Transfer::new(now));
         peer.rebuild = None;
@@ -74,6 +76,7 @@ fn load_entries(state: &mut State, to: NodeId, from: Index, end: Index) {
     }
 }
 
+/// Sends the entries that the storage has read, unless the log or the peer has moved on meanwhile.
 pub(crate) fn entries_loaded(state: &mut State, to: NodeId, request: LoadRequest, entries: Vec<Entry>) {
     let is_current = request.truncation == state.outbox.truncation();
     let Some(peer) = peer(state, to) else { return };
@@ -85,11 +88,13 @@ pub(crate) fn entries_loaded(state: &mut State, to: NodeId, request: LoadRequest
     }
 }
 
+/// Sends one append. It names the entry before `next`, which the peer must have to accept it.
 fn send_entries(state: &mut State, to: NodeId, next: Index, mut entries: Vec<Entry>) {
     let Some(term) = state.log.term(next - 1) else { return };
     let now = state.now;
     let commit = state.log.commit();
     let Some(peer) = peer(state, to) else { return };
+    debug_assert!(peer.matched < next, "a peer is not sent what it has acknowledged");
     if peer.mode != Mode::Replicate && entries.iter().map(Entry::cost).sum::<usize>() > PROBE_BYTES_MAX {
         entries.clear();
     }
@@ -107,7 +112,10 @@ fn send_commit(state: &mut State, to: NodeId) {
     let now = state.now;
     let commit = state.log.commit();
     let piggyback = state.config.piggyback_commits;
-    let Some(peer) = peer(state, to).filter(|peer| !piggyback || now < peer.callers_until) else { return };
+    let Some(peer) = peer(state, to) else { return };
+    if piggyback && peer.callers_until <= now {
+        return;
+    }
     let index = commit.min(peer.matched);
     if index > peer.commit_sent && peer.mode == Mode::Replicate {
         peer.commit_sent = index;

@@ -6,8 +6,14 @@ use crate::types::entry::Index;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Backlog {
-    /// Runs of entries, each with its last index and its size.
-    runs: VecDeque<(Index, usize)>,
+    runs: VecDeque<Run>,
+    bytes: usize,
+}
+
+/// Consecutive entries.
+#[derive(Clone, Copy, Debug)]
+struct Run {
+    last: Index,
     bytes: usize,
 }
 
@@ -20,14 +26,14 @@ impl Backlog {
         }
         self.bytes += bytes;
         match self.runs.back_mut() {
-            Some(run) if run.1 + bytes <= RUN_BYTES => *run = (last, run.1 + bytes),
-            _ => self.runs.push_back((last, bytes)),
+            Some(run) if run.bytes + bytes <= RUN_BYTES => *run = Run { last, bytes: run.bytes + bytes },
+            _ => self.runs.push_back(Run { last, bytes }),
         }
         true
     }
 
     pub(super) fn release(&mut self, through: Index) {
-        while let Some(&(_, bytes)) = self.runs.front().filter(|(last, _)| *last <= through) {
+        while let Some(&Run { bytes, .. }) = self.runs.front().filter(|run| run.last <= through) {
             self.runs.pop_front();
             self.bytes -= bytes;
         }

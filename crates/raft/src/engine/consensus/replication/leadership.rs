@@ -63,12 +63,13 @@ impl Leadership {
     /// Drops the peers that were also removed at the previous call. The delay lets their open calls be answered.
     pub(crate) fn drop_removed_peers(&mut self, is_removed: impl Fn(NodeId) -> bool) {
         self.peers.retain(|node, peer| {
-            let removed = is_removed(*node);
-            !(std::mem::replace(&mut peer.removed, removed) && removed)
+            let was_removed = peer.removed;
+            peer.removed = is_removed(*node);
+            !(was_removed && peer.removed)
         });
     }
 
-    /// The highest value that a quorum has reached.
+    /// The highest value that a quorum has reached, such as a matched index or a heartbeat round. `own` is the leader's value.
     pub(crate) fn quorum_value(&self, state: &State, own: u64, of_peer: impl Fn(&Progress) -> u64) -> u64 {
         state.configuration().quorum_value(|node| {
             if node == state.node() {
@@ -79,6 +80,7 @@ impl Leadership {
         })
     }
 
+    /// Whether a quorum has answered within the last election timeout.
     pub(crate) fn reaches_quorum(&self, state: &State) -> bool {
         self.quorum_value(state, 1, |peer| peer.is_reachable(state).into()) == 1
     }
@@ -108,6 +110,7 @@ impl Leadership {
         peer.is_reachable(state) && peer.mode == Mode::Replicate && peer.matched >= needed
     }
 
+    /// Until when a quorum has promised to elect no other leader.
     pub(crate) fn lease_expiry(&self, state: &State) -> Option<Time> {
         if state.config.lease_drift_ppm.is_none() || state.log.commit() < self.lease_from {
             return None;

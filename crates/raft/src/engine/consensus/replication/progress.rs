@@ -17,8 +17,8 @@ pub(crate) struct Progress {
     /// The next index to send (`nextIndex`).
     pub(super) next: Index,
     pub(super) mode: Mode,
-    /// Appends in flight: the last index, size and send time of each.
-    inflight: VecDeque<(Index, usize, Time)>,
+    /// The appends in flight, oldest first.
+    inflight: VecDeque<SentAppend>,
     inflight_bytes: usize,
     /// The commit index that was last sent to the peer.
     pub(super) commit_sent: Index,
@@ -34,22 +34,37 @@ pub(crate) struct Progress {
     pub(crate) first_heard: Option<Time>,
     /// Entries are being read from storage for it.
     pub(super) loading: bool,
-    /// The store that it replies from, and whether its replies count towards a quorum.
+    /// The store that it replies from.
     pub(crate) store: Option<StoreId>,
+    /// Whether its replies may count towards a quorum.
     pub(crate) counts: bool,
     /// It was no longer a member at the last quorum check.
     pub(super) removed: bool,
     /// A limit on `inflight_bytes` that halves on a loss, for transports with short queues.
     window: usize,
-    /// How many loss checks were sent without an answer, and when the last was.
-    checks: (u32, Time),
+    /// How many loss checks were sent without an answer.
+    unanswered_checks: u32,
+    last_check: Time,
     /// Until when it is taken to be damaged, and so is not asked to lead.
     pub(crate) damaged_until: Time,
     /// Until when it may stop or has a stalled disk, by its own report.
     pub(super) absent_until: Time,
-    /// A snapshot for a quarantined peer, and whether a loss check is unanswered. It travels beside the entries, so that the peer
-    /// still counts for commits.
-    pub(super) rebuild: Option<Box<(Transfer, bool)>>,
+    pub(super) rebuild: Option<Box<Rebuild>>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct SentAppend {
+    last: Index,
+    bytes: usize,
+    at: Time,
+}
+
+/// A snapshot for a quarantined peer. It travels beside the entries, so that the peer still counts for commits.
+#[derive(Clone, Debug)]
+pub(super) struct Rebuild {
+    pub(super) transfer: Transfer,
+    /// Whether a loss check is unanswered.
+    pub(super) is_checking: bool,
 }
 
 /// How entries are sent to a peer.
@@ -64,6 +79,7 @@ pub(super) enum Mode {
 }
 
 impl Progress {
+    /// A new leader assumes that the peer has its whole log, and knows of nothing that matches (Raft, figure 2).
     pub(super) fn new(last: Index) -> Self {
         Self {
             matched: 0,
@@ -82,7 +98,8 @@ impl Progress {
             counts: false,
             removed: false,
             window: usize::MAX,
-            checks: (0, Time::ZERO),
+            unanswered_checks: 0,
+            last_check: Time::ZERO,
             damaged_until: Time::ZERO,
             absent_until: Time::ZERO,
             rebuild: None,
@@ -93,6 +110,7 @@ impl Progress {
         state.now < self.absent_until
     }
 
+    /// Whether the peer has answered within the last election timeout.
     pub(crate) fn is_reachable(&self, state: &State) -> bool {
         self.heard.is_some_and(|at| state.now.since(at) <= state.config.election_timeout_max)
     }
@@ -121,13 +139,13 @@ impl Progress {
     pub(super) fn transfer(&mut self) -> Option<&mut Transfer> {
         match &mut self.mode {
             Mode::Snapshot(transfer) => Some(transfer),
-            _ => self.rebuild.as_mut().map(|rebuild| &mut rebuild.0),
+            _ => self.rebuild.as_mut().map(|rebuild| &mut rebuild.transfer),
         }
     }
 
     pub(super) fn transfer_answered(&mut self) {
         match &mut self.rebuild {
-            Some(rebuild) => rebuild.1 = false,
+            Some(rebuild) => rebuild.is_checking = false,
             None => self.answered(),
         }
     }
@@ -141,12 +159,13 @@ impl Progress {
 
     /// Whether to ask now about data sent at `since`. Unanswered checks back off exponentially.
     pub(super) fn check_is_due(&mut self, since: Time, timeout: Duration, now: Time) -> bool {
-        let (count, last) = self.checks;
-        let due = now.since(since.max(last)) >= timeout.saturating_mul(1 << count.min(3));
-        if due {
-            self.checks = (count.saturating_add(1), now);
+        let backoff = timeout.saturating_mul(1 << self.unanswered_checks.min(3));
+        let is_due = now.since(since.max(self.last_check)) >= backoff;
+        if is_due {
+            self.unanswered_checks = self.unanswered_checks.saturating_add(1);
+            self.last_check = now;
         }
-        due
+        is_due
     }
 
     /// Whether resending costs no more than a loss check and its answer.
@@ -155,17 +174,20 @@ impl Progress {
     }
 
     pub(super) fn is_checking(&self) -> bool {
-        self.rebuild.as_ref().map_or(self.checks.0 > 0, |rebuild| rebuild.1)
+        self.rebuild.as_ref().map_or(self.unanswered_checks > 0, |rebuild| rebuild.is_checking)
     }
 
+    /// The peer has answered, so no loss check is open.
     pub(super) fn answered(&mut self) {
-        self.checks.0 = 0;
+        self.unanswered_checks = 0;
     }
 
+    /// Halves the window after a loss.
     pub(super) fn lost_appends(&mut self) {
         self.window = (self.window.min(self.inflight_bytes) / 2).max(WINDOW_BYTES_MIN);
     }
 
+    /// Starts to pipeline appends after the last match.
     pub(super) fn replicate(&mut self) {
         self.mode = Mode::Replicate;
         self.next = self.matched + 1;
@@ -173,20 +195,23 @@ impl Progress {
     }
 
     pub(super) fn sent(&mut self, last: Index, bytes: usize, now: Time) {
-        self.inflight.push_back((last, bytes, now));
+        debug_assert_eq!(self.mode, Mode::Replicate, "only a peer whose log matches gets pipelined appends");
+        self.inflight.push_back(SentAppend { last, bytes, at: now });
         self.inflight_bytes += bytes;
         self.next = last + 1;
     }
 
+    /// Raises `matched`. A delayed acknowledgement never lowers it.
     pub(super) fn acknowledged(&mut self, matched: Index) {
         self.matched = self.matched.max(matched);
         self.next = self.next.max(self.matched + 1);
-        while self.inflight.front().is_some_and(|(last, ..)| *last <= self.matched) {
-            if let Some((_, bytes, _)) = self.inflight.pop_front() {
-                self.inflight_bytes -= bytes;
-                self.window = self.window.saturating_add(bytes / 32);
-                self.answered();
-            }
+        while let Some(&SentAppend { bytes, .. }) =
+            self.inflight.front().filter(|sent| sent.last <= self.matched)
+        {
+            self.inflight.pop_front();
+            self.inflight_bytes -= bytes;
+            self.window = self.window.saturating_add(bytes / 32);
+            self.answered();
         }
     }
 
@@ -196,12 +221,12 @@ impl Progress {
 
     /// The send time of the oldest append in flight, if it goes beyond `last`.
     pub(super) fn oldest_inflight_beyond(&self, last: Index) -> Option<Time> {
-        self.inflight.front().filter(|(index, ..)| *index > last).map(|(.., since)| *since)
+        self.inflight.front().filter(|sent| sent.last > last).map(|sent| sent.at)
     }
 
     /// The send time of the oldest append in flight.
     pub(super) fn oldest_inflight(&self) -> Option<Time> {
-        self.inflight.front().map(|(.., since)| *since)
+        self.inflight.front().map(|sent| sent.at)
     }
 
     fn clear_inflight(&mut self) {

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use quorate_core::NodeId;
 
 use super::peer;
+use super::progress::Rebuild;
 use super::transfer::Transfer;
 use crate::engine::consensus::{Hooks, State};
 use crate::engine::tasks::Task;
@@ -31,8 +32,8 @@ pub(crate) fn rebuild_requested(state: &mut State, hooks: &impl Hooks, to: NodeI
     let timeout = state.config.election_timeout_min;
     let is_ready = state.log.snapshot().index >= floor;
     let Some(peer) = peer(state, to).filter(|peer| is_ready && !peer.receives_snapshot()) else { return };
-    let (transfer, is_checking) =
-        &mut **peer.rebuild.get_or_insert_with(|| Box::new((Transfer::new(now), false)));
+    let start = || Box::new(Rebuild { transfer: Transfer::new(now), is_checking: false });
+    let Rebuild { transfer, is_checking } = &mut **peer.rebuild.get_or_insert_with(start);
     match transfer.meta.clone() {
         None if transfer.since <= now => load_chunk(state, hooks, to),
         Some(meta) if now.since(transfer.since) >= timeout + transfer.round_trip => {
@@ -97,6 +98,7 @@ pub(crate) fn snapshot_window_received(state: &mut State, from: NodeId, bytes: u
     }
 }
 
+/// Sends a chunk that the storage has read, if the peer still needs it.
 pub(crate) fn chunk_loaded(
     state: &mut State,
     hooks: &impl Hooks,
@@ -145,6 +147,7 @@ pub(super) fn answered(
     }
     match progress {
         SnapshotProgress::Installed => {
+            // A rebuild replaces only the peer's state. Its entries have been replicated all along.
             if peer.rebuild.take().is_some() {
                 return false;
             }

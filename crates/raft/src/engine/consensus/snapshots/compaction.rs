@@ -15,16 +15,19 @@ use crate::types::entry::{EntryId, Index};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Compaction {
-    /// The cost and number of the entries that were applied since the last snapshot began.
-    since: (u64, u64),
+    /// The cost of the entries that were applied since the last snapshot began.
+    bytes_since: u64,
+    /// The number of those entries.
+    entries_since: u64,
     /// The size of the newest snapshot, if this process wrote or received it with its data.
     snapshot_bytes: Option<u64>,
     /// A snapshot is being taken, after which the log can be discarded through this index.
     taking: Option<Index>,
     /// A follower needs a snapshot with data.
     wants_data: bool,
-    /// The cost of all applied entries, and samples of it by index.
+    /// The cost of all applied entries.
     total: u64,
+    /// Earlier values of `total`, by index. The oldest marks where the entries to keep begin.
     samples: VecDeque<(Index, u64)>,
     /// Followers that have installed the current snapshot.
     catching_up: BTreeSet<NodeId>,
@@ -33,7 +36,7 @@ pub(crate) struct Compaction {
 impl Compaction {
     /// The size of the entries before the resumed index is unknown, so a snapshot is due.
     pub(super) fn resume(&mut self, config: &Config) {
-        self.since.0 = config.snapshot_after_bytes.min(u64::MAX / 2);
+        self.bytes_since = config.snapshot_after_bytes.min(u64::MAX / 2);
     }
 
     pub(super) fn want_data(&mut self) {
@@ -46,7 +49,8 @@ impl Compaction {
 
     /// A leader's snapshot has replaced the state.
     pub(super) fn installed(&mut self, bytes: u64) {
-        self.since = (0, 0);
+        self.bytes_since = 0;
+        self.entries_since = 0;
         self.snapshot_bytes = Some(bytes);
         self.wants_data = false;
         self.samples.clear();
@@ -60,7 +64,8 @@ impl Compaction {
         }
         let bytes: u64 = batch.iter().map(|entry| entry.payload.cost() as u64).sum();
         self.total += bytes;
-        self.since = (self.since.0 + bytes, self.since.1 + batch.len() as u64);
+        self.bytes_since += bytes;
+        self.entries_since += batch.len() as u64;
         while self.samples.front().is_some_and(|(_, total)| self.total - total > keep) {
             self.samples.pop_front();
         }
@@ -76,11 +81,11 @@ impl Compaction {
     }
 
     pub(super) fn start_if_due(&mut self, state: &mut State, applying: &Applying) {
-        let (bytes, entries) = self.since;
+        let bytes = self.bytes_since;
         let config = &state.config;
         let exceeds = |factor: u64| {
             bytes >= config.snapshot_after_bytes.saturating_mul(factor)
-                || entries >= config.after_entries().saturating_mul(factor)
+                || self.entries_since >= config.after_entries().saturating_mul(factor)
         };
         if !(self.wants_data || exceeds(1)) {
             return self.start_early_if_small(state, applying);
@@ -98,8 +103,7 @@ impl Compaction {
     /// Keeps the log about as small as a small database. A flush of that costs little.
     fn start_early_if_small(&mut self, state: &mut State, applying: &Applying) {
         let Some(database_bytes) = state.driver.database_bytes else { return };
-        let (bytes_since, _) = self.since;
-        let is_due = bytes_since >= database_bytes.max(EARLY_BYTES_MIN);
+        let is_due = self.bytes_since >= database_bytes.max(EARLY_BYTES_MIN);
         let may_start = is_due
             && state.config.snapshot_keep_bytes.is_none()
             && self.database_stands_in(state, applying)
@@ -137,10 +141,13 @@ impl Compaction {
     /// Starts a snapshot at the last entry that was handed to the state machine. Returns false if a snapshot or a
     /// restore is in progress.
     pub(crate) fn start(&mut self, state: &mut State, applying: &Applying) -> bool {
-        let is_idle = self.taking.is_none() && applying.is_restored();
-        let Some(last) = state.log.entry_id(applying.dispatched()).filter(|_| is_idle) else { return false };
+        if !self.can_start(applying) {
+            return false;
+        }
+        let Some(last) = state.log.entry_id(applying.dispatched()) else { return false };
         self.taking = Some(self.discard_through(&state.config, last.index));
-        self.since = (0, 0);
+        self.bytes_since = 0;
+        self.entries_since = 0;
         self.catching_up.clear();
         // Frees the files of a snapshot that a crash interrupted.
         sweep_files(state);
@@ -154,12 +161,16 @@ impl Compaction {
 
     /// Like [`start`](Self::start), for a snapshot with data that may replace one of the same index.
     pub(super) fn rewrite(&mut self, state: &mut State, applying: &Applying) -> bool {
-        let is_idle = self.taking.is_none() && applying.is_restored();
-        if is_idle {
-            self.snapshot_bytes = None;
-            self.wants_data = true;
+        if !self.can_start(applying) {
+            return false;
         }
-        is_idle && self.start(state, applying)
+        self.snapshot_bytes = None;
+        self.wants_data = true;
+        self.start(state, applying)
+    }
+
+    fn can_start(&self, applying: &Applying) -> bool {
+        self.taking.is_none() && applying.is_restored()
     }
 
     pub(super) fn abort(&mut self) {
@@ -177,6 +188,7 @@ impl Compaction {
     ) -> bool {
         let unrequested = last.index.saturating_sub(state.config.snapshot_keep_entries);
         let through = self.taking.take().unwrap_or(unrequested);
+        // A snapshot with data may replace one at the same index that has none.
         let adds_data = self.wants_data && bytes.is_some();
         if last.index + u64::from(adds_data) <= state.log.snapshot().index || !state.log.contains(last) {
             return false;

@@ -35,6 +35,7 @@ struct Partial {
     download: Download,
     meta: SnapshotMeta,
     configuration: Configuration,
+    /// Whether the parts go to the storage as they arrive. Otherwise all of the snapshot is kept in `buffer`.
     is_streamed: bool,
     /// The bytes that were passed to the storage. `buffer` follows them.
     stored: u64,
@@ -83,6 +84,7 @@ impl Incoming {
         self.0.take_if(|partial| is_redundant(state, hooks, partial.meta.last.index));
     }
 
+    /// The receiver of InstallSnapshot (Raft, figure 13). Returns the snapshot once it is complete.
     pub(super) fn chunk_received(
         &mut self,
         state: &mut State,
@@ -102,10 +104,12 @@ impl Incoming {
             && last.index < Index::MAX / 2
             && !meta.membership.voters.is_empty()
             && end.is_some_and(|end| end <= total);
-        let (true, Ok(configuration)) = (is_possible, Configuration::from_membership(&meta.membership))
-        else {
-            state.refuse(from, "a snapshot with an invalid position, membership or length");
-            return None;
+        let configuration = match Configuration::from_membership(&meta.membership) {
+            Ok(configuration) if is_possible => configuration,
+            _ => {
+                state.refuse(from, "a snapshot with an invalid position, membership or length");
+                return None;
+            }
         };
         hooks.leader_has_committed(last.index);
         let is_streamed = state.driver.has_snapshot_files
@@ -159,7 +163,9 @@ impl Incoming {
         stored: u64,
     ) -> Option<Received> {
         let partial = self.0.as_mut().filter(|partial| partial.download == download)?;
-        if std::mem::replace(&mut partial.stored, stored) != stored {
+        // The storage may hold more parts from before a restart. The buffer then no longer follows them.
+        if partial.stored != stored {
+            partial.stored = stored;
             partial.buffer.clear();
         }
         partial.is_storing = false;
@@ -189,8 +195,8 @@ impl Incoming {
             partial.stored = received;
             partial.is_storing = true;
             state.outbox.push(Task::Store { download, offset, data });
-        } else if let Some(partial) = self.0.take_if(|_| is_complete) {
-            let Partial { meta, configuration, is_streamed, buffer, .. } = *partial;
+        } else if is_complete {
+            let Partial { meta, configuration, is_streamed, buffer, .. } = *self.0.take()?;
             let snapshot = Snapshot { meta, data: if is_streamed { IN_FILES } else { buffer.freeze() } };
             return Some(Received { from, snapshot, configuration, bytes: download.total });
         } else {

@@ -13,8 +13,7 @@ use crate::types::node_map::NodeMap;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Contacts {
     peers: NodeMap<Contact>,
-    /// Each address with the version of the configuration that it came from.
-    addresses: NodeMap<(Index, String)>,
+    addresses: NodeMap<Address>,
     /// For peers with two addresses, a count of unanswered hellos that selects between them.
     attempts: BTreeMap<NodeId, u8>,
 }
@@ -29,11 +28,19 @@ pub(crate) struct Contact {
     pub(crate) profile: Option<(Time, Profile)>,
 }
 
+#[derive(Clone, Debug, Default)]
+struct Address {
+    text: String,
+    /// The version of the configuration that it came from.
+    version: Index,
+}
+
 impl Contacts {
     pub(crate) fn get(&self, node: NodeId) -> Option<&Contact> {
         self.peers.get(node)
     }
 
+    /// Notes a message from a peer. What another store of that node has said is forgotten.
     pub(crate) fn heard(&mut self, node: NodeId, store: StoreId, format_1: bool) -> &mut Contact {
         let contact = bounded_entry(&mut self.peers, node);
         if contact.store != store {
@@ -47,22 +54,28 @@ impl Contacts {
 
     pub(crate) fn hello_received(&mut self, node: NodeId, store: StoreId, hello: Hello, now: Time) {
         let contact = self.heard(node, store, false);
-        let kept = contact.profile.filter(|_| hello.format >= Hello::FORMAT_2_1);
-        contact.profile = hello.profile.map(|profile| (now, profile)).or(kept);
+        if let Some(profile) = hello.profile {
+            contact.profile = Some((now, profile));
+        } else if hello.format < Hello::FORMAT_2_1 {
+            // The peer has gone back to an earlier release.
+            contact.profile = None;
+        }
         contact.hello = Some((now, hello));
     }
 
     pub(crate) fn address(&self, node: NodeId) -> &str {
-        self.addresses.get(node).map_or("", |(_, address)| address)
+        self.addresses.get(node).map_or("", |address| &address.text)
     }
 
     /// Returns whether the address changed. Replaying an old configuration does not change it.
     pub(crate) fn set_address(&mut self, node: NodeId, version: Index, address: &str) -> bool {
         let known = bounded_entry(&mut self.addresses, node);
-        if address.is_empty() || version < known.0 {
+        if address.is_empty() || version < known.version {
             return false;
         }
-        std::mem::replace(known, (version, address.to_owned())).1 != address
+        let has_changed = known.text != address;
+        *known = Address { text: address.to_owned(), version };
+        has_changed
     }
 
     /// Counts a hello, and switches between the recorded and the configured address while none is answered.
@@ -79,13 +92,18 @@ impl Contacts {
         }
     }
 
+    /// A peer has answered a hello, so the address in use gets a full turn again.
     pub(crate) fn address_works(&mut self, node: NodeId) {
         self.attempts.entry(node).and_modify(|attempts| *attempts -= *attempts % HELLOS_PER_ADDRESS);
     }
 
     /// Lets any configuration override the addresses that came from truncated entries.
     pub(crate) fn truncate(&mut self, from: Index) {
-        self.addresses.iter_mut().filter(|(_, known)| known.0 >= from).for_each(|(_, known)| known.0 = 0);
+        for (_, address) in self.addresses.iter_mut() {
+            if address.version >= from {
+                address.version = 0;
+            }
+        }
     }
 }
 

@@ -15,6 +15,7 @@ pub(crate) struct LogView {
     /// The last discarded entry.
     before: EntryId,
     last: Index,
+    /// The first index of each term in the log, in order.
     runs: VecDeque<TermRun>,
     /// The newest entries, without gaps, ending at `last`.
     tail: VecDeque<Entry>,
@@ -22,13 +23,21 @@ pub(crate) struct LogView {
     tail_bytes_max: usize,
     /// The last durable index.
     stable: Index,
-    /// Writes in flight, as (sequence, last index that the write makes durable).
-    marks: VecDeque<(u64, Index)>,
+    /// The writes in flight, oldest first.
+    writes: VecDeque<PendingWrite>,
+    /// `commitIndex` in the paper. It is not durable: after a restart, a node learns it again from its leader.
     commit: Index,
     /// The last entry of the newest snapshot, written or being written.
     snapshot: EntryId,
     /// The snapshot's configuration, or an empty one, and then those in the log.
     configurations: Vec<(Index, Configuration)>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct PendingWrite {
+    sequence: u64,
+    /// The last index that the write makes durable.
+    last: Index,
 }
 
 impl LogView {
@@ -60,7 +69,7 @@ impl LogView {
             tail_bytes: 0,
             tail_bytes_max,
             stable: recovered.last,
-            marks: VecDeque::new(),
+            writes: VecDeque::new(),
             commit: covered,
             snapshot: snapshot.last,
             configurations,
@@ -90,6 +99,7 @@ impl LogView {
         &self.configurations[self.configurations.len() - 1].1
     }
 
+    /// The configuration that was in force when the log ended at `index`.
     pub(crate) fn configuration_at(&self, index: Index) -> &Configuration {
         let upto = self.configurations.partition_point(|(at, _)| *at <= index);
         &self.configurations[upto.saturating_sub(1)].1
@@ -105,6 +115,10 @@ impl LogView {
 
     /// Records the decoded form of the configuration entry at `index`.
     pub(crate) fn push_configuration(&mut self, index: Index, configuration: Configuration) {
+        debug_assert!(
+            self.configurations.iter().all(|(at, _)| *at < index),
+            "configurations are in log order"
+        );
         self.configurations.push((index, configuration));
     }
 
@@ -158,6 +172,7 @@ impl LogView {
         self.term(index).map(|term| EntryId::new(term, index))
     }
 
+    /// Whether the log has this entry. If so, it also equals the sender's log up to there (Log Matching).
     #[inline]
     pub(crate) fn contains(&self, id: EntryId) -> bool {
         self.term(id.index) == Some(id.term)
@@ -211,9 +226,11 @@ impl LogView {
         }
         self.last = self.last.min(from - 1);
         self.stable = self.stable.min(self.last);
-        for mark in &mut self.marks {
-            mark.1 = mark.1.min(self.last);
+        // A write in flight must not make the entries that replace its own look durable.
+        for write in &mut self.writes {
+            write.last = write.last.min(self.last);
         }
+        // A configuration is in force only while its entry is in the log (Ongaro's thesis, section 4.1).
         let changes_configuration = self.configurations.last().is_some_and(|(index, _)| *index >= from);
         self.configurations.retain(|(index, _)| *index < from);
         changes_configuration
@@ -228,7 +245,9 @@ impl LogView {
         self.tail_bytes = 0;
         self.runs = VecDeque::new();
         self.tail = VecDeque::new();
-        self.marks.iter_mut().for_each(|mark| mark.1 = index);
+        for write in &mut self.writes {
+            write.last = index;
+        }
         self.configurations.truncate(1);
     }
 
@@ -246,6 +265,7 @@ impl LogView {
 
     /// Drops the entries up to and including `through`, which a snapshot covers.
     pub(super) fn compact(&mut self, through: Index) {
+        debug_assert!(through <= self.snapshot.index, "only entries that a snapshot covers are discarded");
         let replaced = self.configurations.partition_point(|(at, _)| *at <= through).saturating_sub(1);
         self.configurations.drain(..replaced);
         let Some(term) = self.term(through) else { return };
@@ -267,16 +287,16 @@ impl LogView {
 
     /// Records that write `sequence` covers the current log.
     pub(super) fn mark(&mut self, sequence: u64) {
-        self.marks.push_back((sequence, self.last));
+        self.writes.push_back(PendingWrite { sequence, last: self.last });
     }
 
     /// Notes that this write and all before it are durable.
     pub(super) fn persisted(&mut self, sequence: u64) {
-        while self.marks.front().is_some_and(|mark| mark.0 <= sequence) {
-            if let Some((_, index)) = self.marks.pop_front() {
-                self.stable = self.stable.max(index);
-            }
+        while let Some(write) = self.writes.front().filter(|write| write.sequence <= sequence) {
+            self.stable = self.stable.max(write.last);
+            self.writes.pop_front();
         }
+        debug_assert!(self.stable <= self.last, "only entries of the log are durable");
     }
 
     /// The entries in `from..to` that fit in `max_bytes`, but at least one. `None` if they are not cached.
@@ -285,7 +305,9 @@ impl LogView {
         if from < start {
             return None;
         }
-        let [first, end] = [from, to.max(from)].map(|index| (index.min(self.last + 1) - start) as usize);
+        let position = |index: Index| (index.min(self.last + 1) - start) as usize;
+        let first = position(from);
+        let end = position(to.max(from));
         let mut bytes = 0usize;
         let too_many = self.tail.range(first..end).position(|entry| {
             bytes = bytes.saturating_add(entry.cost());
@@ -307,7 +329,7 @@ impl LogView {
     #[cfg(feature = "driver")]
     pub(crate) fn free_buffers(&mut self) {
         self.tail.shrink_to_fit();
-        self.marks.shrink_to_fit();
+        self.writes.shrink_to_fit();
         self.configurations.shrink_to_fit();
     }
 

@@ -11,13 +11,16 @@ use crate::types::message::{Message, Payload};
 /// The fields of a [`Header`] that belong to one message.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Flags {
+    /// The leader has ordered this election.
     pub(crate) transfer: bool,
+    /// The lease that a heartbeat asks for, or that its reply grants.
     pub(crate) lease_ms: u32,
     pub(crate) pulse: Pulse,
 }
 
 impl State {
     pub(crate) fn message(&self, to: NodeId, payload: Payload, flags: Flags) -> EngineOutput {
+        // A PreVote names the term in which its sender would campaign.
         let term = self.hard.term + u64::from(matches!(payload, Payload::PreVote { .. }));
         let message = Message { term, store: self.store(), standing: self.hard.standing, payload };
         // A node that belongs to no cluster yet answers in the peer's format.
@@ -28,6 +31,7 @@ impl State {
         EngineOutput::Send { to, envelope: Envelope(Contents::Raft(header, message)) }
     }
 
+    /// Sends without waiting for the disk. The message must promise nothing about this node's stored state.
     pub(crate) fn send(&mut self, to: NodeId, payload: Payload) {
         self.outbox.push(self.message(to, payload, Flags::default()));
     }
@@ -58,6 +62,7 @@ impl State {
         self.event(Event::Refused { from, reason });
     }
 
+    /// Tells the receiver which cluster this is, which of its stores is meant, and what that store has acknowledged.
     fn header(&self, to: NodeId) -> Header {
         let progress = self.leadership().and_then(|leadership| leadership.peer(to));
         let matched = progress.map_or(0, |peer| peer.matched);

@@ -19,16 +19,20 @@ use crate::types::message::Payload;
 #[derive(Clone, Debug)]
 pub(crate) struct Outbox {
     boot: BootId,
+    /// How often the log has lost entries at its end. A read from storage that spans such a change is stale.
     truncation: u64,
     /// The sequence of the last write that was sealed.
     sealed: u64,
+    /// The sequence of the last write that is durable.
     persisted: u64,
     /// The write that holds the newest term and vote.
     hard_state: u64,
     /// The write being built. Its sequence will be `sealed + 1`.
     staged: Write,
     is_staged: bool,
+    /// Outputs, each with the sequence of the write that it waits for, in order of that sequence.
     held: VecDeque<(u64, EngineOutput)>,
+    /// The outputs that the driver may poll.
     ready: VecDeque<EngineOutput>,
 }
 
@@ -184,19 +188,20 @@ impl Outbox {
     }
 
     fn hold(&mut self, sequence: u64, output: EngineOutput) {
+        debug_assert!(sequence <= self.sequence(), "an output waits only for a write that exists");
         if sequence <= self.persisted {
             return self.ready.push_back(output);
         }
         // The queue is in order of sequence, so an output behind a later one waits for that too.
         let sequence = self.held.back().map_or(sequence, |(last, _)| sequence.max(*last));
         // Drop superseded replies, to limit the queue while the disk is stalled.
-        let recent = self.held.len().saturating_sub(HELD_COMPARED)..;
+        let first_recent = self.held.len().saturating_sub(HELD_COMPARED);
         let redundant = self
             .held
-            .range(recent)
+            .range(first_recent..)
             .rposition(|(earlier, held)| *earlier == sequence && supersedes(&output, held));
         if let Some(at) = redundant {
-            self.held.remove(at + self.held.len().saturating_sub(HELD_COMPARED));
+            self.held.remove(first_recent + at);
         }
         self.held.push_back((sequence, output));
     }
@@ -242,8 +247,10 @@ impl Outbox {
 
 /// Whether a later message to the same node, in the same term, makes an earlier one redundant.
 fn supersedes(later: &EngineOutput, earlier: &EngineOutput) -> bool {
-    let (EngineOutput::Send { to: a, envelope: later }, EngineOutput::Send { to: b, envelope: earlier }) =
-        (later, earlier)
+    let (
+        EngineOutput::Send { to: later_to, envelope: later },
+        EngineOutput::Send { to: earlier_to, envelope: earlier },
+    ) = (later, earlier)
     else {
         return false;
     };
@@ -261,7 +268,7 @@ fn supersedes(later: &EngineOutput, earlier: &EngineOutput) -> bool {
         (Payload::AppendRejected { .. }, Payload::AppendRejected { .. }) => true,
         _ => false,
     };
-    covers && a == b && later.term == earlier.term
+    covers && later_to == earlier_to && later.term == earlier.term
 }
 
 /// How many of the latest held outputs a new one is compared with.
