@@ -191,7 +191,7 @@ async fn the_members_share_a_rate_limit() {
         node.rate_limiter("api", quota).await
     };
     let mut cluster = TestCluster::start(3, start).await.unwrap();
-    sleep(SECOND).await;
+    // The limit holds from the moment that the nodes are ready.
     let limiters = [0, 1, 2].map(|number| cluster.app(number).clone());
     let mut admitted = 0;
     for limiter in limiters.iter().cycle().take(30) {

@@ -117,6 +117,8 @@ impl Cluster {
             }
             pause = POLL_INTERVAL.min(pause + pause / 8);
         }
+        #[cfg(feature = "resilience-distributed")]
+        self.update_rate_limit_members().await;
         Ok(())
     }
 

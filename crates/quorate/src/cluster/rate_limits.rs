@@ -48,6 +48,17 @@ impl Cluster {
         Ok(self.limiters().await?.limiter(name, config)?)
     }
 
+    /// Gives the limiters, if there are any, the current members. Without this, a node that has just become ready would count as the
+    /// only member until the next poll, and admit a whole burst of its own.
+    pub(super) async fn update_rate_limit_members(&self) {
+        let Some(limiters) = self.handles.lock().rate_limits.as_ref().map(|running| running.limiters.clone())
+        else {
+            return;
+        };
+        let Some(group) = self.handles.lock().first_group.clone() else { return };
+        update_members(&limiters, &*group).await;
+    }
+
     /// Starts the node's limiters on the first call.
     async fn limiters(&self) -> Result<Limiters, Error> {
         let transport = Arc::clone(&self.resources().await?.transport);
@@ -87,11 +98,7 @@ async fn follow_members(
     let follow = async {
         loop {
             tokio::time::sleep(MEMBERS_INTERVAL).await;
-            // If Raft is overloaded, the previous list serves until the next turn.
-            let Ok(members) = group.members().await else { continue };
-            if let Err(error) = limiters.set_members(ids(&members)) {
-                tracing::warn!(%error, "the rate limiters keep their previous members");
-            }
+            update_members(&limiters, &*group).await;
         }
     };
     tokio::select! {
@@ -101,6 +108,14 @@ async fn follow_members(
     }
     limiters.shutdown().await;
     Ok(())
+}
+
+async fn update_members(limiters: &Limiters, group: &dyn Group) {
+    // If Raft is overloaded, the previous list serves until the next poll.
+    let Ok(members) = group.members().await else { return };
+    if let Err(error) = limiters.set_members(ids(&members)) {
+        tracing::warn!(%error, "the rate limiters keep their previous members");
+    }
 }
 
 fn ids(members: &Members) -> impl Iterator<Item = quorate_core::NodeId> {

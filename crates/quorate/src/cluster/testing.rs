@@ -157,7 +157,12 @@ impl<A: 'static> TestCluster<A> {
             }
             Ok(())
         })
-        .await
+        .await?;
+        #[cfg(feature = "resilience-distributed")]
+        for (_, cluster) in self.clusters() {
+            cluster.update_rate_limit_members().await;
+        }
+        Ok(())
     }
 
     /// Waits until a healthy node is the [leader](Cluster::leader) for most running nodes, and returns its number.
