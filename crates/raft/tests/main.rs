@@ -21,6 +21,7 @@ mod files;
 mod group;
 #[cfg(all(feature = "driver", feature = "wal", feature = "typed"))]
 mod large_state;
+mod layers;
 mod model;
 #[cfg(feature = "driver")]
 mod operations;
