@@ -101,7 +101,11 @@ impl<S: StateMachine> Node<S> {
     pub async fn recovery_id(&self) -> Option<u64> {
         let (lineage, _) = self.any.ask(driver::Request::Lineage).await.ok()?;
         let is_alone = self.local_members().await.ok()?.voters().eq([self.id()]);
-        lineage.last().filter(|_| is_alone && lineage.len() > 1).map(|instance| instance.0.get())
+        let was_recovered = lineage.len() > 1;
+        if !is_alone || !was_recovered {
+            return None;
+        }
+        lineage.last().map(|instance| instance.0.get())
     }
 
     /// For `quorate-kv` only. Whether a recovered cluster took a command in the last term before this start.

@@ -1,3 +1,5 @@
+//! Who makes a call, and how important the call is.
+
 use std::fmt;
 
 /// The tenant and priority of a call. Admission policies use it, and the operation receives it in

@@ -1,3 +1,5 @@
+//! Latency percentiles in constant memory.
+
 use std::fmt;
 use std::time::Duration;
 

@@ -1,3 +1,5 @@
+//! Exact fractions, for thresholds such as a failure rate.
+
 use std::fmt;
 
 /// A fraction from 0 to 1, stored in millionths so that comparisons are exact. For calls per second, see

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_core::Backoff;
 use quorate_raft::client::{Admin, Client, ClientError, Consistency, Server};
 use quorate_raft::feed::Subscription;
 use quorate_raft::session::ReadToken;
@@ -538,12 +539,13 @@ impl From<Client<Store>> for Kv {
 async fn retry_past_damage<T, F: Future<Output = Result<T, Error>>>(
     read: impl Fn() -> F,
 ) -> Result<T, Error> {
-    for attempt in 0..8 {
+    let mut backoff = Backoff::doubling(Duration::from_millis(10), Duration::from_secs(2));
+    for _ in 0..8 {
         match read().await {
             Err(Error::Storage(_)) => {}
             result => return result,
         }
-        tokio::time::sleep(Duration::from_millis(10 << attempt)).await;
+        tokio::time::sleep(backoff.next_pause()).await;
     }
     read().await
 }

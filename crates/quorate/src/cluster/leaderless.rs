@@ -46,7 +46,9 @@ impl Cluster {
         config.view.replicas = replicas;
         config.keyspaces.extend(keyspaces);
 
-        let (_, shared) = (group_of(name)?, self.resources().await?);
+        // The store has no Raft group, but its name follows the same rules.
+        group_of(name)?;
+        let shared = self.resources().await?;
         let path = shared.directory.path.join(format!("{name}.quorum.redb"));
         let damaged = path.with_extension(DAMAGED);
         let opened = blocking(move || open(&path, size > 1)).await?;

@@ -1,3 +1,5 @@
+//! The errors of starting a distributed rate limiter.
+
 use quorate_core::{InvalidConfig, Outcome};
 use quorate_transport::error::RegisterError;
 

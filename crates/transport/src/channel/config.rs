@@ -1,3 +1,5 @@
+//! The settings of a channel, and their validation.
+
 use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::ops::RangeInclusive;

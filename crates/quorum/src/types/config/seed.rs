@@ -1,3 +1,5 @@
+//! The addresses and the size from which a store bootstraps.
+
 use std::time::Duration;
 
 #[cfg(feature = "serde")]

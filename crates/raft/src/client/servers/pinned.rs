@@ -259,7 +259,9 @@ mod tests {
     proptest! {
         #[test]
         fn envelopes_decode_to_their_own_bytes_unless_they_are_short(mut bytes: Vec<u8>) {
-            bytes.get_mut(24).into_iter().for_each(|follows| *follows &= 1);
+            if let Some(follows) = bytes.get_mut(24) {
+                *follows &= 1;
+            }
             let request = Bytes::from([&[0xff; 8], &bytes[..]].concat());
             let reply = Bytes::from(bytes);
             let again = unwrap_request(&request).map(|(expected, body)| wrap_request(expected, body).into_bytes());

@@ -122,7 +122,8 @@ impl<S: StateMachine> AnyMachine for Machine<S> {
         let application_version = self.inner.application_version();
         let schema = self.inner.schema();
         // A type may panic when it is inspected. A build that would then abort must have asked for the checks.
-        let shapes = S::Command::SHAPES.filter(|_| cfg!(panic = "unwind") || schema.is_exact());
+        let may_inspect = cfg!(panic = "unwind") || schema.is_exact();
+        let shapes = if may_inspect { S::Command::SHAPES } else { None };
         Facts {
             has_typed_commands: S::Command::SHAPES.is_some(),
             vocabulary: shapes

@@ -56,7 +56,10 @@ pub(super) fn request_ms(config: &Config) -> u32 {
 
 /// When a peer's grant ends on the leader's clock. It counts from the start of the heartbeat round.
 pub(super) fn grant_expiry(state: &State, round: u64, granted_ms: u32) -> Option<Time> {
-    let drift = state.config.lease_drift_ppm.filter(|_| granted_ms > 0)?;
+    if granted_ms == 0 {
+        return None;
+    }
+    let drift = state.config.lease_drift_ppm?;
     let sent = Time::from_nanos(round).min(state.now);
     // The leader's clock may run slow, so it relies on less than was granted.
     Some(sent + scale(granted_ms.min(request_ms(&state.config)), MILLION - drift))

@@ -72,10 +72,12 @@ impl SnapshotReader {
 
 impl io::Read for SnapshotReader {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        if let Some(parts) = self.parts.as_ref().filter(|_| self.buffer.is_empty()) {
-            let read = parts.store().and_then(|store| parts.manifest.read(store.as_ref(), self.offset));
-            self.buffer = read.map_err(|error| io::Error::other(self.failure.insert(error).clone()))?;
-            self.offset += self.buffer.len() as u64;
+        if self.buffer.is_empty() {
+            if let Some(parts) = &self.parts {
+                let read = parts.store().and_then(|store| parts.manifest.read(store.as_ref(), self.offset));
+                self.buffer = read.map_err(|error| io::Error::other(self.failure.insert(error).clone()))?;
+                self.offset += self.buffer.len() as u64;
+            }
         }
         let count = into.len().min(self.buffer.len());
         self.buffer.copy_to_slice(&mut into[..count]);

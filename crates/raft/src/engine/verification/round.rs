@@ -58,9 +58,12 @@ pub(super) enum Verdict {
 impl Round {
     pub(super) fn verdict(&self, state: &State, node: NodeId) -> Verdict {
         let has_digest = |node| self.digests.get(&node).is_some_and(Option::is_some);
-        let Some(leadership) = state.leadership().filter(|_| has_digest(node)) else {
+        let Some(leadership) = state.leadership() else {
             return Verdict::Repeat;
         };
+        if !has_digest(node) {
+            return Verdict::Repeat;
+        }
         let could_decide = |voter: &NodeId| {
             !has_digest(*voter)
                 && leadership

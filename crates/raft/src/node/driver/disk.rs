@@ -59,7 +59,7 @@ impl Disk {
         healer: Option<(Arc<dyn Maintenance>, u64)>,
     ) -> Self {
         Self {
-            writer: storage.shared_writer().filter(|_| !simulation::is_active()),
+            writer: if simulation::is_active() { None } else { storage.shared_writer() },
             storage,
             snapshots,
             unsynced: None,
@@ -170,7 +170,10 @@ impl quorate_driver::Storage<RaftHost> for Disk {
 
     /// Reads and snapshots would delay the other groups.
     fn shared_writer(&self, job: &DiskJob) -> Option<&SharedWriter> {
-        self.writer.as_ref().filter(|_| matches!(job, DiskJob::Write(Write { snapshot: None, .. }, _)))
+        match job {
+            DiskJob::Write(Write { snapshot: None, .. }, _) => self.writer.as_ref(),
+            _ => None,
+        }
     }
 
     fn stage(&mut self, jobs: Vec<DiskJob>, mut complete: impl FnMut(EngineInput)) -> Result<(), StopReason> {

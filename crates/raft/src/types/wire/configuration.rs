@@ -16,7 +16,11 @@ impl Configuration {
         let voters = self.members.iter().filter(|(node, _)| votes(node));
         let mut membership =
             Membership { voters: voters.map(|(node, member)| (*node, member.metadata.clone())).collect() };
-        if let Some(first) = membership.voters.values_mut().next().filter(|_| !self.is_format_1()) {
+        if self.is_format_1() {
+            return membership;
+        }
+        // Format 1 has no field for the rest of the configuration, so the first voter's metadata carries it.
+        if let Some(first) = membership.voters.values_mut().next() {
             let mut bytes = BytesMut::from(MAGIC);
             self.encode(&mut bytes);
             *first = bytes.freeze();

@@ -104,8 +104,12 @@ impl State {
     pub(crate) fn publish_addresses(&mut self) {
         let configuration = self.configuration().clone();
         for (node, member) in configuration.members.iter() {
-            let local = self.config.addresses.get(node).filter(|_| !member.address_is_explicit);
-            self.set_address(*node, configuration.version, &local.unwrap_or(&member.address).clone());
+            // This node's config overrides the stored address, unless an operator has set that address.
+            let address = match self.config.addresses.get(node) {
+                Some(configured) if !member.address_is_explicit => configured.clone(),
+                _ => member.address.clone(),
+            };
+            self.set_address(*node, configuration.version, &address);
         }
     }
 
