@@ -40,7 +40,11 @@ pub trait Publisher: Send + Sync + 'static {
 /// Set [`Config::frame_bytes_max`](super::Config::frame_bytes_max) to at most the channel's message limit. Once the sends to
 /// a peer have taken 10 ms without a pause, the transport sends a probe of that size. Messages share frames only after the
 /// peer has confirmed a probe. If the channel refuses, drops or truncates the probe, no message is lost and a warning is
-/// logged. The probe is repeated after one `loss_timeout`, and each further wait is eight times as long.
+/// logged. The probe is repeated after one `loss_timeout`, and each further wait is eight times as long. Each new
+/// connection needs its own confirmation.
+///
+/// A probe does end the connection if the channel resets itself on a frame of that size, or needs nearly `loss_timeout`
+/// or longer to carry it. Lower `frame_bytes_max` for such a channel.
 #[async_trait]
 pub trait Sender: Send + Sync + 'static {
     /// Sends a frame to the [`Receiver`] of a node. It may wait for room or for an acknowledgement, and may succeed if the

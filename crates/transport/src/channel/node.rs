@@ -40,6 +40,9 @@ pub(super) struct Node {
 struct Table {
     peers: BTreeMap<NodeId, Peer>,
     suspended: Suspended,
+    /// The probe backoff of peers that were dropped with an unconfirmed probe, at most `peers_max` of them. If the probe
+    /// has reset the channel, a peer that returned without its backoff would be probed and lost again without end.
+    backoffs: BTreeMap<NodeId, Prober>,
 }
 
 impl Table {
@@ -176,9 +179,16 @@ impl Node {
     pub(super) fn tick(&self) {
         let mut table = self.lock();
         let Some(table) = table.as_mut() else { return };
-        table.peers.retain(|_, peer| {
+        table.peers.retain(|node, peer| {
             peer.tick();
-            peer.kept == Kept::Always || !peer.is_lost()
+            let is_kept = peer.kept == Kept::Always || !peer.is_lost();
+            if !is_kept && peer.prober.has_unconfirmed_probe() {
+                if table.backoffs.len() >= self.context.config.peers_max {
+                    table.backoffs.pop_first();
+                }
+                table.backoffs.insert(*node, std::mem::take(&mut peer.prober));
+            }
+            is_kept
         });
     }
 
@@ -249,7 +259,7 @@ impl Node {
         let wake = Arc::new(Notify::new());
         let writer = Task(self.runtime.spawn(self.clone().write(node, wake.clone())).abort_handle());
         let prober = match self.route {
-            Route::ById(_) => Prober::default(),
+            Route::ById(_) => table.backoffs.remove(&node).unwrap_or_default(),
             // A `Publisher` must carry full frames.
             Route::ByAddress(_) => Prober::confirmed(),
         };

@@ -177,6 +177,7 @@ impl Peer {
         self.ping = None;
         self.owes_pong = false;
         self.owes_confirmation = false;
+        self.prober.record_disconnect();
     }
 
     pub(super) fn next_frame(&mut self) -> Option<Outgoing> {
@@ -218,7 +219,7 @@ impl Peer {
             return None;
         }
         let frame_bytes = self.context.config.frame_bytes_max;
-        if self.prober.has_probed() {
+        if self.prober.has_unconfirmed_probe() {
             tracing::warn!(
                 node = %self.local.node,
                 peer = %self.node,

@@ -7,12 +7,18 @@ use std::time::Duration;
 
 use super::peer::TICKS_PER_TIMEOUT;
 
-/// Whether and when to probe one peer. It outlasts a connection, because a probe can be what ends that connection.
+/// Whether and when to probe one peer.
+///
+/// The backoff outlasts a connection, because a probe can be what ends that connection. A confirmation does not, because
+/// a lower size limit can be what ends it.
 #[derive(Default)]
 pub(super) struct Prober {
+    /// Whether the channel must carry full frames, so that it needs no probe.
+    is_guaranteed: bool,
     is_confirmed: bool,
     /// Whether the writer has fallen behind since the last probe. A channel that keeps up is never probed.
     is_needed: bool,
+    /// Since the last confirmation.
     probes_sent: u32,
     ticks_until_retry: u32,
 }
@@ -20,15 +26,22 @@ pub(super) struct Prober {
 impl Prober {
     /// For a channel that is known to carry full frames.
     pub(super) fn confirmed() -> Self {
-        Self { is_confirmed: true, ..Self::default() }
+        Self { is_guaranteed: true, ..Self::default() }
     }
 
     pub(super) fn is_confirmed(&self) -> bool {
-        self.is_confirmed
+        self.is_guaranteed || self.is_confirmed
     }
 
     pub(super) fn confirm(&mut self) {
         self.is_confirmed = true;
+        self.probes_sent = 0;
+        self.ticks_until_retry = 0;
+    }
+
+    pub(super) fn record_disconnect(&mut self) {
+        self.is_confirmed = false;
+        self.is_needed = false;
     }
 
     /// Records for how long the writer has been sending without a pause.
@@ -41,10 +54,10 @@ impl Prober {
     }
 
     pub(super) fn is_due(&self) -> bool {
-        !self.is_confirmed && self.is_needed && self.ticks_until_retry == 0
+        !self.is_confirmed() && self.is_needed && self.ticks_until_retry == 0
     }
 
-    pub(super) fn has_probed(&self) -> bool {
+    pub(super) fn has_unconfirmed_probe(&self) -> bool {
         self.probes_sent > 0
     }
 

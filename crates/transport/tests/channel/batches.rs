@@ -1,6 +1,6 @@
 //! Channels with slow sends or small frames.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorate_transport::channel::{ChannelTransport, Config};
@@ -175,6 +175,45 @@ async fn a_lost_probe_is_repeated() {
     }
     sleep(3 * SEND).await;
     assert_eq!(locked(&echo.0).len(), 101);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_peer_that_restarts_with_a_lower_limit_is_probed_again() {
+    let bus = slow();
+    let two = bus.start(TWO, |_| {});
+    serve(&two);
+    let one = Arc::new(connect(&bus, |_| {}).await);
+    time_burst(&one).await;
+    for limit in [usize::MAX, 400] {
+        bus.filter(move |frame| (frame.len() <= limit).then_some(frame));
+        let restarted = bus.start(TWO, |_| {});
+        serve(&restarted);
+        sleep(SECOND).await;
+        let took = time_burst(&one).await;
+        assert_eq!(took <= 5 * SEND, limit == usize::MAX, "{took:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn probes_of_an_unlisted_peer_back_off_although_each_resets_the_channel() {
+    let bus = slow();
+    let resets = Arc::new(Mutex::new(0));
+    let counted = resets.clone();
+    let mut down_until = Instant::now();
+    bus.filter(move |frame| {
+        if frame.len() > 8000 {
+            *locked(&counted) += 1;
+            down_until = Instant::now() + 4 * SECOND;
+        }
+        (Instant::now() >= down_until).then_some(frame)
+    });
+    let one = bus.start(ONE, |config| config.peers.extend([TWO]));
+    let two = bus.start(TWO, |_| {});
+    serve(&two);
+    sleep(600 * SECOND).await;
+    let resets = *locked(&resets);
+    assert!((1..=8).contains(&resets), "each node sends at most four probes, but there were {resets}");
+    one.call(TWO, message(1)).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
