@@ -121,4 +121,5 @@ async fn a_dial_ends_when_no_node_answers(cluster: &mut dyn Cluster) -> Verdict 
     dial(cluster, &*one, &address).await.map(drop)
 }
 
+/// How long a dial may take, unless twice the loss detection time is longer.
 const DIAL_MAX: Duration = Duration::from_secs(45);

@@ -63,8 +63,9 @@ async fn bodies_of_calls_arrive_whole(cluster: &mut dyn Cluster) -> Verdict {
             let mark = (index * 4 + lane.index()) as u64;
             answered(&*one, to, Ask::Echo.message(mark, body.clone()).on_lane(lane)).await?;
             while let Ok((_, call)) = answering.begun.try_recv() {
-                let whole = number(&call) != mark || call.body == body.to_bytes();
-                ensure(whole, || format!("{body:?} was altered in transit"))?;
+                if number(&call) == mark {
+                    ensure(call.body == body.to_bytes(), || format!("{body:?} was altered in transit"))?;
+                }
             }
         }
     }
@@ -88,7 +89,8 @@ async fn answers_of_every_length_arrive_whole(cluster: &mut dyn Cluster) -> Verd
     Ok(())
 }
 
-/// Every channel number must be preserved, including those that the kit does not use.
+/// Every channel number must be preserved, including those that the kit does not use. None of these asks a handler to
+/// panic.
 const CHANNELS: [u64; 6] = [0, 1, 0x1234, 0xffff_ffff, 0x1_0000_0000, u64::MAX];
 
 async fn channels_and_lanes_of_messages_arrive(cluster: &mut dyn Cluster) -> Verdict {
@@ -99,11 +101,10 @@ async fn channels_and_lanes_of_messages_arrive(cluster: &mut dyn Cluster) -> Ver
         for lane in Lane::ALL {
             // The length identifies the message.
             let len = index * 4 + lane.index();
-            // Skip the channel that asks the kit's recorder to panic.
             let message = Message::new(PROTOCOL, pattern(len)).on_channel(channel).on_lane(lane);
             let (_, incoming) =
                 arrive(&*one, to, message, &mut recording, |incoming| incoming.body.len() == len).await?;
-            labels(&incoming, channel, lane)?;
+            check_labels(&incoming, channel, lane)?;
         }
     }
     Ok(())
@@ -122,7 +123,7 @@ async fn channels_and_lanes_of_calls_arrive(cluster: &mut dyn Cluster) -> Verdic
             answered(&*one, to, message).await?;
             while let Ok((_, call)) = answering.begun.try_recv() {
                 if call.body.len() == len {
-                    labels(&call, channel, lane)?;
+                    check_labels(&call, channel, lane)?;
                 }
             }
         }
@@ -130,7 +131,8 @@ async fn channels_and_lanes_of_calls_arrive(cluster: &mut dyn Cluster) -> Verdic
     Ok(())
 }
 
-fn labels(incoming: &crate::Incoming, channel: u64, lane: Lane) -> Verdict {
+/// Checks the protocol, channel and lane with which a message has arrived.
+fn check_labels(incoming: &crate::Incoming, channel: u64, lane: Lane) -> Verdict {
     ensure(incoming.protocol == PROTOCOL, || {
         format!("the message was delivered to protocol {}", incoming.protocol)
     })?;
@@ -152,8 +154,8 @@ async fn a_message_reaches_no_other_node(cluster: &mut dyn Cluster) -> Verdict {
         arrive(&*one, to, Ask::Echo.message(mark, ""), &mut recording, |found| number(found) == mark).await?;
     }
     for (name, wrong) in [("a third node", &mut elsewhere), ("its sender", &mut back)] {
-        let astray = rest(&mut wrong.messages).await.len();
-        ensure(astray == 0, || format!("{astray} messages were misdelivered to {name}"))?;
+        let misdelivered = rest(&mut wrong.messages).await.len();
+        ensure(misdelivered == 0, || format!("{misdelivered} messages were misdelivered to {name}"))?;
     }
     Ok(())
 }
@@ -190,7 +192,7 @@ async fn a_body_of_the_limit_is_carried(cluster: &mut dyn Cluster) -> Verdict {
     let (one, two, to) = pair(cluster);
     let (answerer, _answering) = Answerer::new();
     let _registered = register(&*two, answerer)?;
-    let max = one.body_max().min(LONGEST);
+    let max = one.body_max().min(BODY_BYTES_MAX);
     match answer(&*one, to, Ask::Echo.message(1, vec![7; max]).on_lane(Lane::Bulk)).await? {
         Ok(answer) => ensure(answer.len() == max, || format!("{} of {max} bytes arrived", answer.len())),
         Err(error) => Err(format!("{max} bytes were refused: {error}").into()),
@@ -209,7 +211,7 @@ fn oversized(one: &dyn Transport) -> Result<(Body, usize), super::Stop> {
 }
 
 /// The breach of a transport that has carried a body over its limit.
-fn carried(what: &str, one: &dyn Transport) -> super::Stop {
+fn oversized_accepted(what: &str, one: &dyn Transport) -> super::Stop {
     let max = one.body_max();
     let mut breach = format!("{what} over the limit of {max} bytes was accepted");
     if max == BODY_MAX_LEAST && one.wrapped().is_none() {
@@ -229,7 +231,7 @@ async fn an_oversized_message_is_handed_back(cluster: &mut dyn Cluster) -> Verdi
             Err(error) => {
                 return Err(format!("expected TooLarge with the original message, got: {error}").into());
             }
-            Ok(()) => return Err(carried("a message", &*one)),
+            Ok(()) => return Err(oversized_accepted("a message", &*one)),
         }
     }
     Ok(())
@@ -242,7 +244,7 @@ async fn an_oversized_call_is_refused(cluster: &mut dyn Cluster) -> Verdict {
     let (body, max) = oversized(&*one)?;
     let ended = call(&*one, to, Ask::Echo.message(1, body)).await;
     if let Some(Ok(_)) = ended {
-        return Err(carried("a request", &*one));
+        return Err(oversized_accepted("a request", &*one));
     }
     let expected = Err(CallError::TooLarge { len: max + 1, max });
     ensure(ended.as_ref() == Some(&expected), || format!("expected TooLarge, got {ended:?}"))?;
@@ -264,11 +266,12 @@ async fn an_oversized_message_harms_no_other(cluster: &mut dyn Cluster) -> Verdi
     for round in 0..3u64 {
         let send = |mark: u64, body: Body| one.try_send(to, Ask::Echo.message(round * 2 + mark, body));
         send(0, "before".into()).during("sending before")?;
+        // Another case checks that this is refused.
         let _ = send(0, body.clone());
         send(1, "after".into()).during("sending after")?;
-        let mut came = collect(&mut recording.messages, 2).await;
-        came.append(&mut rest(&mut recording.messages).await);
-        arrived += usize::from(came.iter().any(|(_, incoming)| number(incoming) == round * 2 + 1));
+        let mut received = collect(&mut recording.messages, 2).await;
+        received.append(&mut rest(&mut recording.messages).await);
+        arrived += usize::from(received.iter().any(|(_, incoming)| number(incoming) == round * 2 + 1));
     }
     ensure(arrived > 0, || "messages after an oversized one were lost".to_owned())
 }
@@ -278,6 +281,7 @@ async fn an_oversized_answer_harms_only_its_call(cluster: &mut dyn Cluster) -> V
     let (answerer, mut answering) = Answerer::new();
     let _registered = register(&*two, answerer)?;
     let (body, max) = oversized(&*one)?;
+    // The length travels as the number of the request, which has 24 bits.
     if max + 1 >= 1 << 24 {
         return Err(super::Stop::NotApplicable(format!(
             "body_max of {max} bytes is too high to test an oversized response"
@@ -286,19 +290,19 @@ async fn an_oversized_answer_harms_only_its_call(cluster: &mut dyn Cluster) -> V
     let oversized = || Ask::Sized.message(body.len() as u64, "");
     match call(&*one, to, oversized()).await {
         Some(Err(_)) => {}
-        Some(Ok(_)) => return Err(carried("a response", &*one)),
+        Some(Ok(_)) => return Err(oversized_accepted("a response", &*one)),
         None => return Err("a call whose response is over the limit did not end".into()),
     }
-    let mut under_way = begin(&*one, to, Ask::Stick.message(2, ""), &mut answering.begun).await?;
+    let mut in_flight = begin(&*one, to, Ask::Stick.message(2, ""), &mut answering.begun).await?;
     let _ = call(&*one, to, oversized()).await;
-    let harmed = poll_once(&mut under_way).await;
+    let harmed = poll_once(&mut in_flight).await;
     ensure(harmed.is_none(), || format!("an unrelated call ended: {harmed:?}"))?;
-    drop(under_way);
+    drop(in_flight);
     answered(&*one, to, Ask::Echo.message(3, "after")).await?;
     Ok(())
 }
 
 /// The longest body to send, which keeps the kit fast.
-const LONGEST: usize = 4 << 20;
+const BODY_BYTES_MAX: usize = 4 << 20;
 /// No oversized body is built for a limit above this.
 const OVERSIZED_MAX: usize = 64 << 20;

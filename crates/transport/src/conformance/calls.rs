@@ -28,15 +28,21 @@ pub(super) fn cases() -> Vec<Case> {
 }
 
 /// Encodes a call number with a check value.
-fn sealed(mark: u64) -> Vec<u8> {
+fn encode_mark(mark: u64) -> Vec<u8> {
     [mark.to_le_bytes(), (!mark).to_le_bytes()].concat()
 }
 
 /// Decodes the call number. Returns `None` for corruption, which clause 3 tests.
-fn seal(answer: &[u8]) -> Option<u64> {
+fn decode_mark(answer: &[u8]) -> Option<u64> {
     let (mark, check) = answer.split_at_checked(8)?;
     let mark = u64::from_le_bytes(mark.try_into().ok()?);
     (u64::from_le_bytes(check.try_into().ok()?) == !mark).then_some(mark)
+}
+
+/// Checks that a call has not received the response to another call.
+fn check_answer(mark: u64, answer: &[u8]) -> Verdict {
+    let found = decode_mark(answer);
+    ensure(found.is_none_or(|found| found == mark), || format!("call {mark} got the answer of {found:?}"))
 }
 
 async fn answers_belong_to_their_requests(cluster: &mut dyn Cluster) -> Verdict {
@@ -48,16 +54,13 @@ async fn answers_belong_to_their_requests(cluster: &mut dyn Cluster) -> Verdict 
     for mark in 0..load(cluster, 200) {
         let one = one.clone();
         calls.spawn(async move {
-            let message = Ask::Echo.message(mark, sealed(mark)).on_lane(Lane::ALL[mark as usize % 3]);
+            let message = Ask::Echo.message(mark, encode_mark(mark)).on_lane(Lane::ALL[mark as usize % 3]);
             (mark, answered(&*one, to, message).await)
         });
     }
     while let Some(joined) = calls.join_next().await {
         let (mark, answer) = joined.during("running a call")?;
-        let whose = seal(&answer?);
-        ensure(whose.is_none_or(|whose| whose == mark), || {
-            format!("call {mark} got the answer of {whose:?}")
-        })?;
+        check_answer(mark, &answer?)?;
     }
     Ok(())
 }
@@ -80,20 +83,22 @@ async fn answers_come_in_the_order_of_being_ready(cluster: &mut dyn Cluster) -> 
     let (answerer, mut answering) = Answerer::new();
     let _registered = register(&*two, answerer)?;
     reach(&*one, to).await;
-    let mut first = begin(&*one, to, Ask::Wait.message(1, sealed(1)), &mut answering.begun).await?;
+    let mut first = begin(&*one, to, Ask::Wait.message(1, encode_mark(1)), &mut answering.begun).await?;
     for mark in 2..10 {
         let second = tokio::select! {
             biased;
             ended = &mut first => return Err(format!("the waiting call ended: {ended:?}").into()),
-            second = answered(&*one, to, Ask::Echo.message(mark, sealed(mark))) => second?,
+            second = answered(&*one, to, Ask::Echo.message(mark, encode_mark(mark))) => second?,
         };
-        ensure(seal(&second).is_none_or(|whose| whose == mark), || "answers were mixed up".to_owned())?;
+        ensure(decode_mark(&second).is_none_or(|found| found == mark), || {
+            "answers were mixed up".to_owned()
+        })?;
     }
     // Add several permits, because a duplicated call takes two.
     answering.gate.add_permits(10);
     match tokio::time::timeout(HANG, first).await {
         Ok(Ok(answer)) => {
-            ensure(seal(&answer).is_none_or(|whose| whose == 1), || "answers were mixed up".into())
+            ensure(decode_mark(&answer).is_none_or(|found| found == 1), || "answers were mixed up".into())
         }
         other => Err(format!("the call that waited got {other:?}").into()),
     }
@@ -110,14 +115,13 @@ async fn calls_go_both_ways_at_once(cluster: &mut dyn Cluster) -> Verdict {
         let (node, to) = if mark % 2 == 0 { (&one, &two) } else { (&two, &one) };
         let node = node.clone();
         let to = to.local().node;
-        calls.spawn(async move { (mark, answered(&*node, to, Ask::Echo.message(mark, sealed(mark))).await) });
+        calls.spawn(
+            async move { (mark, answered(&*node, to, Ask::Echo.message(mark, encode_mark(mark))).await) },
+        );
     }
     while let Some(joined) = calls.join_next().await {
         let (mark, answer) = joined.during("running a call")?;
-        let whose = seal(&answer?);
-        ensure(whose.is_none_or(|whose| whose == mark), || {
-            format!("call {mark} got the answer of {whose:?}")
-        })?;
+        check_answer(mark, &answer?)?;
     }
     Ok(())
 }
@@ -255,6 +259,7 @@ async fn no_deadline_is_told_as_none(cluster: &mut dyn Cluster) -> Verdict {
     Ok(())
 }
 
+/// A deadline that a case waits out.
 const SHORT: Duration = Duration::from_millis(40);
 /// How late a loaded machine may be.
 const TOLERANCE: Duration = Duration::from_secs(4);

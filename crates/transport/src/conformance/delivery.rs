@@ -1,6 +1,6 @@
 //! Clauses 4 to 6: at-most-once delivery, ordering and incarnation fencing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::task::JoinSet;
 
@@ -26,30 +26,31 @@ pub(super) fn cases() -> Vec<Case> {
     ]
 }
 
-type Came = Vec<(NodeIdentity, Incoming)>;
+/// The messages that a recorder has received, with their senders.
+type Arrivals = Vec<(NodeIdentity, Incoming)>;
 
 /// Sends in bursts that fit any queue, and returns everything that arrived.
-async fn bursts(cluster: &dyn Cluster, recording: &mut Recording) -> Result<Came, String> {
+async fn send_bursts(cluster: &dyn Cluster, recording: &mut Recording) -> Result<Arrivals, String> {
     let (one, _two, to) = pair(cluster);
     reach(&*one, to).await;
-    let mut came = Vec::new();
+    let mut arrivals = Vec::new();
     for burst in 0..BURSTS {
         for number in burst * BURST..(burst + 1) * BURST {
             for lane in Lane::ALL {
                 push(&*one, to, numbered(number, lane)).await?;
             }
         }
-        came.append(&mut collect(&mut recording.messages, BURST as usize * 3).await);
+        arrivals.append(&mut collect(&mut recording.messages, BURST as usize * 3).await);
     }
-    came.append(&mut rest(&mut recording.messages).await);
-    Ok(came)
+    arrivals.append(&mut rest(&mut recording.messages).await);
+    Ok(arrivals)
 }
 
 async fn a_message_arrives_once(cluster: &mut dyn Cluster) -> Verdict {
     let (recorder, mut recording) = Recorder::new();
     let _registered = register(&*cluster.node(1), recorder)?;
     let mut counts = BTreeMap::new();
-    for (_, incoming) in bursts(cluster, &mut recording).await? {
+    for (_, incoming) in send_bursts(cluster, &mut recording).await? {
         *counts.entry(numbered_parts(&incoming)).or_insert(0) += 1;
     }
     match counts.iter().find(|(_, count)| **count > 1) {
@@ -63,11 +64,10 @@ async fn a_message_arrives_once(cluster: &mut dyn Cluster) -> Verdict {
 async fn no_message_is_lost_while_the_connection_lasts(cluster: &mut dyn Cluster) -> Verdict {
     let (recorder, mut recording) = Recorder::new();
     let _registered = register(&*cluster.node(1), recorder)?;
-    let came = bursts(cluster, &mut recording).await?;
-    let came: std::collections::BTreeSet<_> =
-        came.iter().map(|(_, incoming)| numbered_parts(incoming)).collect();
+    let arrivals = send_bursts(cluster, &mut recording).await?;
+    let arrivals: BTreeSet<_> = arrivals.iter().map(|(_, incoming)| numbered_parts(incoming)).collect();
     let sent = (BURSTS * BURST * 3) as usize;
-    ensure(came.len() == sent, || format!("{} of {sent} messages arrived", came.len()))
+    ensure(arrivals.len() == sent, || format!("{} of {sent} messages arrived", arrivals.len()))
 }
 
 async fn a_call_is_begun_once(cluster: &mut dyn Cluster) -> Verdict {
@@ -80,6 +80,7 @@ async fn a_call_is_begun_once(cluster: &mut dyn Cluster) -> Verdict {
         let _ = call_once(&*one, to, Ask::Echo.message(mark, "").on_lane(Lane::ALL[mark as usize % 3])).await;
     }
     let mut counts = BTreeMap::new();
+    // `reach` has made the calls with number 0.
     for (_, call) in rest(&mut answering.begun).await.into_iter().filter(|(_, call)| number(call) > 0) {
         *counts.entry(number(&call)).or_insert(0) += 1;
     }
@@ -108,9 +109,9 @@ async fn no_call_is_lost_while_the_connection_lasts(cluster: &mut dyn Cluster) -
 }
 
 /// Checks the order per sender and lane. Loss and duplicates are tested by clause 4.
-fn in_order(came: &Came) -> Verdict {
+fn check_order(arrivals: &Arrivals) -> Verdict {
     let mut last = BTreeMap::new();
-    for (from, incoming) in came {
+    for (from, incoming) in arrivals {
         let (number, lane) = numbered_parts(incoming);
         let before = last.insert((from.node, lane), number).unwrap_or(0);
         ensure(number >= before, || {
@@ -123,7 +124,7 @@ fn in_order(came: &Came) -> Verdict {
 async fn each_lane_keeps_its_order(cluster: &mut dyn Cluster) -> Verdict {
     let (recorder, mut recording) = Recorder::new();
     let _registered = register(&*cluster.node(1), recorder)?;
-    in_order(&bursts(cluster, &mut recording).await?)
+    check_order(&send_bursts(cluster, &mut recording).await?)
 }
 
 async fn short_messages_don_t_overtake_long_ones(cluster: &mut dyn Cluster) -> Verdict {
@@ -138,7 +139,7 @@ async fn short_messages_don_t_overtake_long_ones(cluster: &mut dyn Cluster) -> V
             push(&*one, to, message).await?;
         }
     }
-    in_order(&collect(&mut recording.messages, 90).await)
+    check_order(&collect(&mut recording.messages, 90).await)
 }
 
 async fn each_sender_has_its_own_order(cluster: &mut dyn Cluster) -> Verdict {
@@ -153,10 +154,10 @@ async fn each_sender_has_its_own_order(cluster: &mut dyn Cluster) -> Verdict {
             push(&**node, to, numbered(number, Lane::Normal)).await?;
         }
     }
-    let mut came = collect(&mut recording.messages, 100).await;
+    let mut arrivals = collect(&mut recording.messages, 100).await;
     // Another clause tests the sender's identity.
-    came.retain(|(from, _)| [&one, &three].iter().any(|node| *from == *node.local()));
-    in_order(&came)
+    arrivals.retain(|(from, _)| [&one, &three].iter().any(|node| *from == *node.local()));
+    check_order(&arrivals)
 }
 
 async fn messages_of_a_lane_come_one_at_a_time(cluster: &mut dyn Cluster) -> Verdict {
@@ -241,4 +242,5 @@ const BURST: u64 = 25;
 const BURSTS: u64 = 4;
 /// Marks the messages for a new incarnation.
 const NEW: u64 = 1 << 20;
+/// How often to send to a restarted peer, until each lane has reached it.
 const ATTEMPTS: usize = 1000;

@@ -86,11 +86,12 @@ async fn a_passed_deadline_drops_the_handler(cluster: &mut dyn Cluster) -> Verdi
         let caller = one.clone();
         let call = tokio::spawn(async move { caller.call(to, message).await });
         let begun = has_begun(&mut answering, u64::from(mark)).await;
-        let verdict = if begun { dropped(&mut answering, u64::from(mark), HANG).await } else { Ok(()) };
-        call.abort();
         if begun {
+            let verdict = dropped(&mut answering, u64::from(mark), HANG).await;
+            call.abort();
             return verdict;
         }
+        call.abort();
     }
     Ok(())
 }
@@ -105,7 +106,7 @@ async fn a_call_dropped_in_its_queue_leaves_nothing_running(cluster: &mut dyn Cl
         let ended = poll_once(&mut call).await;
         ensure(ended.is_none(), || format!("the call ended at once: {ended:?}"))?;
     }
-    // A transport with threads of its own may have begun some of them by now.
+    // A transport with threads of its own may have begun some of them. `reach` has made the calls with number 0.
     let begun: BTreeSet<u64> = rest(&mut answering.begun)
         .await
         .iter()
@@ -147,8 +148,8 @@ async fn many_dropped_calls_leave_the_peer_reachable(cluster: &mut dyn Cluster) 
             drop(begin(&*one, to, Ask::Stick.message(mark, ""), &mut answering.begun).await?);
         }
     }
-    let running = collect(&mut answering.dropped, 50).await.len();
-    ensure(running >= 50, || format!("of 50 dropped calls, only {running} ended"))
+    let ended = collect(&mut answering.dropped, 50).await.len();
+    ensure(ended >= 50, || format!("of 50 dropped calls, only {ended} ended"))
 }
 
 async fn a_begun_call_to_a_lost_peer_is_indeterminate(cluster: &mut dyn Cluster) -> Verdict {
@@ -168,13 +169,13 @@ async fn a_call_to_an_absent_peer_ends(cluster: &mut dyn Cluster) -> Verdict {
     cluster.crash(1).await;
     for attempt in 1..=5 {
         let ended = timeout(after_loss(cluster), one.call(to, Ask::Echo.message(1, ""))).await.ok();
-        let honest = match &ended {
+        let is_allowed = match &ended {
             Some(Err(CallError::NotSent(_) | CallError::Indeterminate(_))) => true,
             // A peer may reject calls while shutting down, but must eventually disconnect.
             Some(Err(CallError::Remote(status))) => status.code() == StatusCode::Rejected && attempt < 5,
             _ => false,
         };
-        ensure(honest, || format!("the call returned {ended:?}"))?;
+        ensure(is_allowed, || format!("the call returned {ended:?}"))?;
     }
     Ok(())
 }

@@ -77,11 +77,11 @@ async fn a_panic_harms_no_other_call(cluster: &mut dyn Cluster) -> Verdict {
     let (answerer, mut answering) = Answerer::new();
     let _registered = register(&*two, answerer)?;
     reach(&*one, to).await;
-    let mut under_way = begin(&*one, to, Ask::Stick.message(1, ""), &mut answering.begun).await?;
+    let mut in_flight = begin(&*one, to, Ask::Stick.message(1, ""), &mut answering.begun).await?;
     let _ = call(&*one, to, Ask::Panic.message(2, "")).await;
-    let ended = poll_once(&mut under_way).await;
+    let ended = poll_once(&mut in_flight).await;
     ensure(ended.is_none(), || format!("an unrelated call ended with {ended:?}"))?;
-    drop(under_way);
+    drop(in_flight);
     answered(&*one, to, Ask::Echo.message(3, "")).await?;
     Ok(())
 }
@@ -121,15 +121,15 @@ async fn a_message_without_a_handler_is_dropped(cluster: &mut dyn Cluster) -> Ve
     for _ in 0..5 {
         push(&*one, to, Message { protocol: UNREGISTERED, ..Ask::Echo.message(1, "") }).await?;
     }
-    let astray = AtomicBool::new(false);
+    let misdelivered = AtomicBool::new(false);
     let is_second = |incoming: &Incoming| {
-        astray.fetch_or(number(incoming) == 1, Ordering::SeqCst);
+        misdelivered.fetch_or(number(incoming) == 1, Ordering::SeqCst);
         number(incoming) == 2
     };
     arrive(&*one, to, Ask::Echo.message(2, ""), &mut recording, is_second).await?;
     let later = rest(&mut recording.messages).await.iter().any(|(_, incoming)| number(incoming) == 1);
-    let astray = later || astray.load(Ordering::SeqCst);
-    ensure(!astray, || "the message reached the handler of another protocol".to_owned())
+    let misdelivered = later || misdelivered.load(Ordering::SeqCst);
+    ensure(!misdelivered, || "the message reached the handler of another protocol".to_owned())
 }
 
 async fn a_call_without_a_handler_harms_no_other(cluster: &mut dyn Cluster) -> Verdict {
@@ -137,11 +137,11 @@ async fn a_call_without_a_handler_harms_no_other(cluster: &mut dyn Cluster) -> V
     let (answerer, mut answering) = Answerer::new();
     let _registered = register(&*two, answerer)?;
     reach(&*one, to).await;
-    let mut under_way = begin(&*one, to, Ask::Stick.message(1, ""), &mut answering.begun).await?;
+    let mut in_flight = begin(&*one, to, Ask::Stick.message(1, ""), &mut answering.begun).await?;
     let _ = tokio::time::timeout(SHORT, one.call(to, Message::new(UNREGISTERED, ""))).await;
-    let ended = poll_once(&mut under_way).await;
+    let ended = poll_once(&mut in_flight).await;
     ensure(ended.is_none(), || format!("an unrelated call ended with {ended:?}"))?;
-    drop(under_way);
+    drop(in_flight);
     answered(&*one, to, Ask::Echo.message(2, "")).await?;
     Ok(())
 }
@@ -162,8 +162,8 @@ async fn a_refused_handler_leaves_the_first_in_place(cluster: &mut dyn Cluster) 
     drop(two.register(PROTOCOL, Arc::new(Recorder::new().0)));
     reach(&*one, to).await;
     let _ = call(&*one, to, Ask::Echo.message(1, "")).await;
-    let asked = rest(&mut answering.begun).await.iter().any(|(_, call)| number(call) == 1);
-    ensure(asked, || "the first handler no longer receives calls".to_owned())
+    let was_called = rest(&mut answering.begun).await.iter().any(|(_, call)| number(call) == 1);
+    ensure(was_called, || "the first handler no longer receives calls".to_owned())
 }
 
 async fn a_dropped_registration_ends_its_handler(cluster: &mut dyn Cluster) -> Verdict {
@@ -185,8 +185,8 @@ async fn a_dropped_registration_makes_room(cluster: &mut dyn Cluster) -> Verdict
         let (answerer, mut answering) = Answerer::new();
         let registered = register(&*two, answerer)?;
         answered(&*one, to, Ask::Echo.message(mark, "")).await?;
-        let asked = collect(&mut answering.begun, 1).await.iter().any(|(_, call)| number(call) == mark);
-        ensure(asked, || "the new handler receives no calls".to_owned())?;
+        let was_called = collect(&mut answering.begun, 1).await.iter().any(|(_, call)| number(call) == mark);
+        ensure(was_called, || "the new handler receives no calls".to_owned())?;
         drop(registered);
     }
     Ok(())
@@ -203,8 +203,8 @@ async fn handlers_of_several_nodes_are_independent(cluster: &mut dyn Cluster) ->
     Ok(())
 }
 
-/// Starts and returns as many calls as a protocol may have in flight.
-async fn loaded(
+/// Starts as many calls as a protocol may have in flight. Returns the calls and their count.
+async fn saturate(
     cluster: &dyn Cluster,
     answering: &mut super::handlers::Answering,
 ) -> Result<(JoinSet<()>, usize), Stop> {
@@ -221,9 +221,11 @@ async fn loaded(
     let mut begun = BTreeSet::new();
     while begun.len() < max {
         match collect(&mut answering.begun, 1).await.first() {
-            // The call of that number was made by `reach`.
+            // `reach` has made the calls with number 0.
             Some((_, call)) if number(call) == 0 => {}
-            Some((_, call)) => drop(begun.insert(number(call))),
+            Some((_, call)) => {
+                begun.insert(number(call));
+            }
             None => {
                 let begun = begun.len();
                 return Err(Stop::NotApplicable(format!("only {begun} of {max} calls ran concurrently")));
@@ -237,7 +239,7 @@ async fn an_overload_is_refused_as_such(cluster: &mut dyn Cluster) -> Verdict {
     let (one, two, to) = pair(cluster);
     let (answerer, mut answering) = Answerer::new();
     let _registered = register(&*two, answerer)?;
-    let (_calls, max) = loaded(cluster, &mut answering).await?;
+    let (_calls, max) = saturate(cluster, &mut answering).await?;
     let mark = max as u64 + 1;
     match call(&*one, to, Ask::Echo.message(mark, "")).await {
         Some(Err(CallError::Remote(status))) if status.code() == StatusCode::Overloaded => {}
@@ -256,7 +258,7 @@ async fn an_overload_spares_other_protocols(cluster: &mut dyn Cluster) -> Verdic
     let (answerer, mut answering) = Answerer::new();
     let _registered = register(&*two, answerer)?;
     let _other = two.register(OTHER, Arc::new(Answerer::new().0)).during("registering a second protocol")?;
-    let _calls = loaded(cluster, &mut answering).await?;
+    let _calls = saturate(cluster, &mut answering).await?;
     let ended = call(&*one, to, Message { protocol: OTHER, ..Ask::Echo.message(1, "") }).await;
     ensure(matches!(ended, Some(Ok(_))), || format!("a call of another protocol got {ended:?}"))
 }
@@ -265,7 +267,7 @@ async fn an_overload_ends_with_the_calls_under_way(cluster: &mut dyn Cluster) ->
     let (one, two, to) = pair(cluster);
     let (answerer, mut answering) = Answerer::new();
     let _registered = register(&*two, answerer)?;
-    let (mut calls, max) = loaded(cluster, &mut answering).await?;
+    let (mut calls, max) = saturate(cluster, &mut answering).await?;
     calls.shutdown().await;
     let ended = collect(&mut answering.dropped, max).await.len();
     if ended < max {
@@ -283,4 +285,5 @@ async fn an_overload_ends_with_the_calls_under_way(cluster: &mut dyn Cluster) ->
     Err("calls are refused after all others have ended".into())
 }
 
+/// How long to wait for a call whose result the case ignores.
 const SHORT: Duration = Duration::from_millis(40);

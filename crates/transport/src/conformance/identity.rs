@@ -46,8 +46,9 @@ async fn the_caller_is_named_truly(cluster: &mut dyn Cluster) -> Verdict {
         let node = cluster.node(index);
         answered(&*node, one.local().node, Ask::Echo.message(index as u64, "")).await?;
         while let Ok((from, call)) = answering.begun.try_recv() {
-            let true_name = number(&call) != index as u64 || from == *node.local();
-            ensure(true_name, || format!("{} appears as {from}", node.local()))?;
+            if number(&call) == index as u64 {
+                ensure(from == *node.local(), || format!("{} appears as {from}", node.local()))?;
+            }
         }
     }
     Ok(())
@@ -71,8 +72,8 @@ async fn the_identity_of_a_node_never_changes(cluster: &mut dyn Cluster) -> Verd
 async fn nodes_are_of_one_cluster_and_told_apart(cluster: &mut dyn Cluster) -> Verdict {
     let all: Vec<_> = (0..super::NODES).map(|index| *cluster.node(index).local()).collect();
     ensure(all.iter().all(|node| node.cluster == all[0].cluster), || format!("several clusters: {all:?}"))?;
-    let names: BTreeSet<NodeId> = all.iter().map(|node| node.node).collect();
-    ensure(names.len() == all.len(), || format!("two nodes have the same ID: {all:?}"))
+    let ids: BTreeSet<NodeId> = all.iter().map(|node| node.node).collect();
+    ensure(ids.len() == all.len(), || format!("two nodes have the same ID: {all:?}"))
 }
 
 async fn a_message_to_oneself_is_refused(cluster: &mut dyn Cluster) -> Verdict {
@@ -81,7 +82,7 @@ async fn a_message_to_oneself_is_refused(cluster: &mut dyn Cluster) -> Verdict {
 }
 
 async fn a_message_to_a_stranger_is_refused(cluster: &mut dyn Cluster) -> Verdict {
-    message_refused(cluster, STRANGER)
+    message_refused(cluster, UNKNOWN_NODE)
 }
 
 fn message_refused(cluster: &mut dyn Cluster, to: NodeId) -> Verdict {
@@ -98,7 +99,7 @@ async fn a_call_to_oneself_is_refused(cluster: &mut dyn Cluster) -> Verdict {
 }
 
 async fn a_call_to_a_stranger_is_refused(cluster: &mut dyn Cluster) -> Verdict {
-    call_refused(cluster, STRANGER).await
+    call_refused(cluster, UNKNOWN_NODE).await
 }
 
 async fn call_refused(cluster: &mut dyn Cluster, to: NodeId) -> Verdict {
@@ -109,4 +110,4 @@ async fn call_refused(cluster: &mut dyn Cluster, to: NodeId) -> Verdict {
 }
 
 /// A node that no cluster under test has.
-const STRANGER: NodeId = NodeId::new(u64::MAX - 7);
+const UNKNOWN_NODE: NodeId = NodeId::new(u64::MAX - 7);

@@ -25,7 +25,7 @@ pub(super) fn cases() -> Vec<Case> {
 }
 
 /// Crashes and restarts the second node, with a handler that responds.
-async fn reborn(cluster: &mut dyn Cluster) -> Verdict {
+async fn restart_with_handler(cluster: &mut dyn Cluster) -> Verdict {
     cluster.crash(1).await;
     cluster.restart(1).await;
     register(&*cluster.node(1), Answerer::new().0)?.forever();
@@ -40,7 +40,7 @@ async fn restart_and_reach(cluster: &mut dyn Cluster) -> Result<bool, Stop> {
     let (one, two, to) = pair(cluster);
     let (answerer, mut answering) = Answerer::new();
     register(&*two, answerer)?.forever();
-    for _ in 0..MEET_TRIES {
+    for _ in 0..STALE_RESPONSES_MAX {
         if !reach_again(cluster, &*one, to).await {
             break;
         }
@@ -86,7 +86,7 @@ async fn a_peer_that_comes_back_reaches_others(cluster: &mut dyn Cluster) -> Ver
     let to = one.local().node;
     let _registered = register(&*one, Answerer::new().0)?;
     reach(&*cluster.node(1), to).await;
-    reborn(cluster).await?;
+    restart_with_handler(cluster).await?;
     ensure(reach_again(cluster, &*cluster.node(1), to).await, || {
         "the restarted node cannot reach its peer".to_owned()
     })
@@ -125,7 +125,9 @@ async fn a_peer_that_comes_back_has_a_new_boot(cluster: &mut dyn Cluster) -> Ver
 /// One node's events about one peer.
 pub(super) struct Watch {
     events: PeerEvents,
-    pub(super) of: NodeIdentity,
+    /// The peer's incarnation when the watch started.
+    pub(super) peer: NodeIdentity,
+    /// How long to wait for an event.
     patience: Duration,
 }
 
@@ -136,7 +138,7 @@ impl Watch {
         if let Ok(None) = timeout(Duration::ZERO, one.events().next()).await {
             return Err(Stop::NotApplicable("the transport emits no events".to_owned()));
         }
-        Ok(Self { events: one.events(), of: *two.local(), patience: after_loss(cluster) })
+        Ok(Self { events: one.events(), peer: *two.local(), patience: after_loss(cluster) })
     }
 
     /// Returns the next event about the peer.
@@ -146,25 +148,26 @@ impl Watch {
             loop {
                 match self.events.next().await {
                     None => return Err("the events ended".to_owned()),
-                    Some(event) if touches(&event, &self.of) => return Ok(event),
+                    Some(event) if is_about(&event, &self.peer) => return Ok(event),
                     Some(_) => {}
                 }
             }
         };
-        Ok(timeout(patience, next)
-            .await
-            .map_err(|_| format!("no event was emitted within {patience:?}"))??)
+        match timeout(patience, next).await {
+            Ok(event) => Ok(event?),
+            Err(_) => Err(format!("no event was emitted within {patience:?}").into()),
+        }
     }
 }
 
-fn touches(event: &PeerEvent, of: &NodeIdentity) -> bool {
-    matches!(event, PeerEvent::Up { peer } | PeerEvent::Down { peer, .. } if peer.node == of.node)
+fn is_about(event: &PeerEvent, watched: &NodeIdentity) -> bool {
+    matches!(event, PeerEvent::Up { peer } | PeerEvent::Down { peer, .. } if peer.node == watched.node)
 }
 
 async fn a_loss_is_told_with_the_boot_that_was_there(cluster: &mut dyn Cluster) -> Verdict {
     let mut watch = Watch::start(cluster).await?;
     let one = cluster.node(0);
-    let before = watch.of;
+    let before = watch.peer;
     reach(&*one, before.node).await;
     cluster.crash(1).await;
     loop {
@@ -179,7 +182,7 @@ async fn a_loss_is_told_with_the_boot_that_was_there(cluster: &mut dyn Cluster) 
 async fn a_return_is_told_with_the_new_boot(cluster: &mut dyn Cluster) -> Verdict {
     let mut watch = Watch::start(cluster).await?;
     let one = cluster.node(0);
-    let before = watch.of;
+    let before = watch.peer;
     reach(&*one, before.node).await;
     restart_and_reach(cluster).await?;
     let after = *cluster.node(1).local();
@@ -195,23 +198,23 @@ async fn a_return_is_told_with_the_new_boot(cluster: &mut dyn Cluster) -> Verdic
 async fn up_is_told_before_down(cluster: &mut dyn Cluster) -> Verdict {
     let mut watch = Watch::start(cluster).await?;
     let one = cluster.node(0);
-    let before = watch.of;
+    let before = watch.peer;
     reach(&*one, before.node).await;
     // The first incarnation may have connected before the subscription, but later ones cannot have.
     for _ in 0..2 {
         restart_and_reach(cluster).await?;
     }
     cluster.crash(1).await;
-    let mut up = None;
-    let mut ups = 0;
-    while ups < 2 {
+    let mut last_up = None;
+    let mut new_incarnations = 0;
+    while new_incarnations < 2 {
         match watch.next().await? {
             PeerEvent::Up { peer } => {
-                ups += usize::from(peer != before);
-                up = Some(peer);
+                new_incarnations += usize::from(peer != before);
+                last_up = Some(peer);
             }
             PeerEvent::Down { peer, .. } => {
-                let known = peer == before || up == Some(peer);
+                let known = peer == before || last_up == Some(peer);
                 ensure(known, || format!("Down was emitted before Up for {peer}"))?;
             }
             _ => {}
@@ -223,7 +226,7 @@ async fn up_is_told_before_down(cluster: &mut dyn Cluster) -> Verdict {
 async fn every_listener_is_told(cluster: &mut dyn Cluster) -> Verdict {
     let mut watches = [Watch::start(cluster).await?, Watch::start(cluster).await?];
     let one = cluster.node(0);
-    let before = watches[0].of;
+    let before = watches[0].peer;
     reach(&*one, before.node).await;
     cluster.crash(1).await;
     for watch in &mut watches {
@@ -235,15 +238,15 @@ async fn every_listener_is_told(cluster: &mut dyn Cluster) -> Verdict {
 async fn a_late_listener_is_told_who_is_up(cluster: &mut dyn Cluster) -> Verdict {
     let mut early = Watch::start(cluster).await?;
     let one = cluster.node(0);
-    let of = early.of;
-    reach(&*one, of.node).await;
-    while early.next().await? != (PeerEvent::Up { peer: of }) {}
+    let peer = early.peer;
+    reach(&*one, peer.node).await;
+    while early.next().await? != (PeerEvent::Up { peer }) {}
     let mut late = Watch::start(cluster).await?;
     let first = late.next().await?;
-    ensure(first == PeerEvent::Up { peer: of }, || {
-        format!("{first:?} was the first event for {of}, which was up")
+    ensure(first == PeerEvent::Up { peer }, || {
+        format!("{first:?} was the first event for {peer}, which was up")
     })
 }
 
 /// How often a crashed incarnation may respond in place of the new one.
-const MEET_TRIES: usize = 600;
+const STALE_RESPONSES_MAX: usize = 600;

@@ -21,6 +21,7 @@ pub(super) fn cases() -> Vec<Case> {
     ]
 }
 
+/// Separates nodes 0 and 1, or stops the case if the fixture cannot.
 async fn partition(cluster: &mut dyn Cluster) -> Verdict {
     if cluster.partition(0, 1).await { Ok(()) } else { Err(Stop::NoPartitions) }
 }
@@ -86,14 +87,14 @@ async fn peers_reconnect_after_a_partition(cluster: &mut dyn Cluster) -> Verdict
 
 async fn a_partition_emits_down_and_then_up(cluster: &mut dyn Cluster) -> Verdict {
     let mut watch = Watch::start(cluster).await?;
-    let of = watch.of;
-    reach(&*cluster.node(0), of.node).await;
+    let watched = watch.peer;
+    reach(&*cluster.node(0), watched.node).await;
     partition(cluster).await?;
-    while !matches!(watch.next().await?, PeerEvent::Down { peer, .. } if peer == of) {}
+    while !matches!(watch.next().await?, PeerEvent::Down { peer, .. } if peer == watched) {}
     cluster.heal(0, 1).await;
-    reach_again(cluster, &*cluster.node(0), of.node).await;
+    reach_again(cluster, &*cluster.node(0), watched.node).await;
     let event = watch.next().await?;
-    ensure(event == PeerEvent::Up { peer: of }, || {
-        format!("{event:?} was emitted when {of} was reachable again")
+    ensure(event == PeerEvent::Up { peer: watched }, || {
+        format!("{event:?} was emitted when {watched} was reachable again")
     })
 }

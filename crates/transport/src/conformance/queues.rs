@@ -29,7 +29,7 @@ pub(super) fn cases() -> Vec<Case> {
 }
 
 /// Fills the queue of a lane.
-fn filled(
+fn fill_lane(
     one: &Arc<dyn Transport>,
     to: NodeId,
     lane: Lane,
@@ -41,7 +41,7 @@ fn filled(
 }
 
 /// A body large enough for a few dozen messages to fill a queue.
-fn long(one: &Arc<dyn Transport>) -> Bytes {
+fn long_body(one: &Arc<dyn Transport>) -> Bytes {
     Bytes::from(vec![5; one.body_max().min(256 << 10)])
 }
 
@@ -50,7 +50,7 @@ async fn every_queue_is_bounded_in_bytes(cluster: &mut dyn Cluster) -> Verdict {
     let (holder, _hold) = Holder::new();
     let _registered = register(&*two, holder)?;
     for lane in Lane::ALL {
-        let (_, _, error) = filled(&one, to, lane, long(&one), MOST)?;
+        let Refused { error, .. } = fill_lane(&one, to, lane, long_body(&one), MESSAGES_MAX)?;
         ensure(matches!(error, SendError::Full(_)), || format!("expected Full, got: {error}"))?;
     }
     Ok(())
@@ -69,14 +69,16 @@ async fn no_queue_is_bounded_by_count_alone(cluster: &mut dyn Cluster) -> Verdic
     let len = large.len();
     let most = QUEUE_BYTES_MAX / large.len() + 1;
     for lane in Lane::ALL {
-        let (taken, ..) = filled(&one, to, lane, large.clone(), most)?;
-        if taken * len <= QUEUE_BYTES_HARMLESS || one.try_send(to, numbered(0, lane)).is_ok() {
+        let Refused { accepted, .. } = fill_lane(&one, to, lane, large.clone(), most)?;
+        if accepted * len <= QUEUE_BYTES_HARMLESS || one.try_send(to, numbered(0, lane)).is_ok() {
             continue;
         }
-        let (small, ..) = filled(&one, three.local().node, lane, large.slice(..16 << 10), 10 * MOST)?;
-        ensure(small >= 2 * taken, || {
+        let Refused { accepted: accepted_small, .. } =
+            fill_lane(&one, three.local().node, lane, large.slice(..16 << 10), 10 * MESSAGES_MAX)?;
+        ensure(accepted_small >= 2 * accepted, || {
             format!(
-                "the {lane:?} queue accepted {taken} bodies of {len} bytes and {small} of 16 KiB; limit its bytes"
+                "the {lane:?} queue accepted {accepted} bodies of {len} bytes and {accepted_small} of 16 KiB; \
+                 limit its bytes"
             )
         })?;
     }
@@ -88,7 +90,8 @@ async fn every_queue_is_bounded_in_messages(cluster: &mut dyn Cluster) -> Verdic
     let (holder, _hold) = Holder::new();
     let _registered = register(&*two, holder)?;
     // One-byte messages take memory too.
-    let (_, _, error) = filled(&one, to, Lane::Normal, Bytes::from_static(b"x"), 10 * MOST)?;
+    let Refused { error, .. } =
+        fill_lane(&one, to, Lane::Normal, Bytes::from_static(b"x"), 10 * MESSAGES_MAX)?;
     ensure(matches!(error, SendError::Full(_)), || format!("expected Full, got: {error}"))
 }
 
@@ -97,7 +100,7 @@ async fn a_full_queue_hands_the_message_back(cluster: &mut dyn Cluster) -> Verdi
     let (holder, _hold) = Holder::new();
     let _registered = register(&*two, holder)?;
     for lane in Lane::ALL {
-        let (_, message, error) = filled(&one, to, lane, long(&one), MOST)?;
+        let Refused { message, error, .. } = fill_lane(&one, to, lane, long_body(&one), MESSAGES_MAX)?;
         ensure(error.into_message() == message, || {
             "the error does not contain the original message".to_owned()
         })?;
@@ -109,7 +112,7 @@ async fn a_full_queue_takes_messages_again(cluster: &mut dyn Cluster) -> Verdict
     let (one, two, to) = pair(cluster);
     let (holder, hold) = Holder::new();
     let _registered = register(&*two, holder)?;
-    filled(&one, to, Lane::Normal, long(&one), MOST)?;
+    fill_lane(&one, to, Lane::Normal, long_body(&one), MESSAGES_MAX)?;
     drop(hold);
     for _ in 0..2000 {
         tokio::time::sleep(Duration::from_millis(2)).await;
@@ -125,8 +128,8 @@ async fn a_queue_full_on_one_lane_leaves_room_on_others(cluster: &mut dyn Cluste
     let (holder, _hold) = Holder::new();
     let _registered = register(&*two, holder)?;
     for (at, lane) in [Lane::Bulk, Lane::Normal, Lane::Control].into_iter().enumerate() {
-        let (taken, ..) = filled(&one, to, lane, long(&one), MOST)?;
-        ensure(taken > 0, || format!("{lane:?} was full after {at} other lanes were filled"))?;
+        let Refused { accepted, .. } = fill_lane(&one, to, lane, long_body(&one), MESSAGES_MAX)?;
+        ensure(accepted > 0, || format!("{lane:?} was full after {at} other lanes were filled"))?;
     }
     Ok(())
 }
@@ -137,7 +140,7 @@ async fn a_queue_full_to_one_peer_leaves_room_to_others(cluster: &mut dyn Cluste
     let _registered = register(&*two, holder)?;
     let other = cluster.node(2).local().node;
     for lane in Lane::ALL {
-        filled(&one, to, lane, long(&one), MOST)?;
+        fill_lane(&one, to, lane, long_body(&one), MESSAGES_MAX)?;
         let sent = one.try_send(other, numbered(0, lane));
         ensure(sent.is_ok(), || format!("the queue of {lane:?} to another peer refused: {sent:?}"))?;
     }
@@ -148,9 +151,9 @@ async fn a_call_into_a_full_queue_is_refused(cluster: &mut dyn Cluster) -> Verdi
     let (one, two, to) = pair(cluster);
     let (holder, hold) = Holder::new();
     let _registered = register(&*two, holder)?;
-    filled(&one, to, Lane::Normal, long(&one), MOST)?;
+    fill_lane(&one, to, Lane::Normal, long_body(&one), MESSAGES_MAX)?;
     drop(hold);
-    let message = Message { body: long(&one).into(), ..Ask::Echo.message(0, "") };
+    let message = Message { body: long_body(&one).into(), ..Ask::Echo.message(0, "") };
     let mut call = one.call(to, message);
     // If the queue has room by now, the call is queued or already answered. Both are allowed.
     match poll_once(&mut call).await {
@@ -160,7 +163,7 @@ async fn a_call_into_a_full_queue_is_refused(cluster: &mut dyn Cluster) -> Verdi
 }
 
 /// A body of 8 KiB.
-fn short(cluster: &dyn Cluster) -> Bytes {
+fn short_body(cluster: &dyn Cluster) -> Bytes {
     Bytes::from(vec![1; cluster.node(0).body_max().min(8192)])
 }
 
@@ -168,7 +171,7 @@ fn short(cluster: &dyn Cluster) -> Bytes {
 /// fast receiver may empty the queues first.
 async fn overtakes(
     cluster: &dyn Cluster,
-    leisurely: &[Lane],
+    slow_lanes: &[Lane],
     urgent: Lane,
     body: Bytes,
     count: u64,
@@ -183,10 +186,13 @@ async fn overtakes(
     let mut late = 0;
     let began = Instant::now();
     // On a busy machine, the woken receiver can preempt the sender many times in a row.
-    for round in (0..10 * ROUNDS).take_while(|round| *round < ROUNDS || began.elapsed() < HANG) {
+    for round in 0..10 * ROUNDS {
+        if round >= ROUNDS && began.elapsed() >= HANG {
+            break;
+        }
         let mut sent = 0;
         for number in 0..count {
-            for lane in leisurely {
+            for lane in slow_lanes {
                 let message = Message { body: body.clone().into(), ..numbered(number, *lane) };
                 sent += usize::from(one.try_send(to, message).is_ok());
             }
@@ -198,25 +204,25 @@ async fn overtakes(
             // Queue capacity is tested by clause 7.
             return Ok(());
         }
-        let came = collect(&mut recording.messages, sent + 1).await;
-        let place = came.iter().position(|(_, incoming)| numbered_parts(incoming) == (mark, urgent));
+        let arrived = collect(&mut recording.messages, sent + 1).await;
+        let place = arrived.iter().position(|(_, incoming)| numbered_parts(incoming) == (mark, urgent));
         match place {
-            Some(place) if place + 1 < came.len() => return Ok(()),
+            Some(place) if place + 1 < arrived.len() => return Ok(()),
             Some(_) => late += 1,
             // It was lost.
             None => {}
         }
         let _ = rest(&mut recording.messages).await;
     }
-    ensure(late == 0, || format!("{urgent:?} came last behind {count} messages each of {leisurely:?}"))
+    ensure(late == 0, || format!("{urgent:?} came last behind {count} messages each of {slow_lanes:?}"))
 }
 
 async fn control_passes_what_waits_on_other_lanes(cluster: &mut dyn Cluster) -> Verdict {
-    overtakes(cluster, &[Lane::Normal, Lane::Bulk], Lane::Control, short(cluster), 60).await
+    overtakes(cluster, &[Lane::Normal, Lane::Bulk], Lane::Control, short_body(cluster), 60).await
 }
 
 async fn normal_passes_what_waits_on_bulk(cluster: &mut dyn Cluster) -> Verdict {
-    overtakes(cluster, &[Lane::Bulk], Lane::Normal, short(cluster), 60).await
+    overtakes(cluster, &[Lane::Bulk], Lane::Normal, short_body(cluster), 60).await
 }
 
 async fn long_bulk_does_not_hold_control_up(cluster: &mut dyn Cluster) -> Verdict {
@@ -224,8 +230,8 @@ async fn long_bulk_does_not_hold_control_up(cluster: &mut dyn Cluster) -> Verdic
     overtakes(cluster, &[Lane::Bulk], Lane::Control, Bytes::from(vec![1; max]), 3).await
 }
 
-/// Messages of 256 KiB: 10 GB.
-const MOST: usize = 40_000;
+/// The most messages to offer to one queue. At 256 KiB each, they are 10 GB.
+const MESSAGES_MAX: usize = 40_000;
 /// A queue that accepts more has no useful byte limit.
 const QUEUE_BYTES_MAX: usize = 1 << 30;
 /// A queue that stops below this needs no separate byte limit.

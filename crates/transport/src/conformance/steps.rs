@@ -224,8 +224,13 @@ pub(super) async fn poll_once<F: Future + Unpin>(future: &mut F) -> Option<F::Ou
     .await
 }
 
-/// The number of accepted messages, the first rejected message and its error.
-pub(super) type Refused = (usize, Message, SendError);
+/// The first send that a queue has refused.
+pub(super) struct Refused {
+    /// How many messages the queue had accepted before.
+    pub(super) accepted: usize,
+    pub(super) message: Message,
+    pub(super) error: SendError,
+}
 
 /// Sends until a message is rejected, without yielding to the runtime. Uses a separate thread so that a blocking
 /// `try_send` cannot hang the kit.
@@ -241,12 +246,12 @@ pub(super) fn fill(
     let sending = move || {
         // Transports may spawn tasks in `try_send`.
         let _inside = runtime.enter();
-        for taken in 0..most {
+        for accepted in 0..most {
             // Signal progress after each accepted message. The signal may be dropped.
             let _ = sender.try_send(None);
-            let message = make(taken);
+            let message = make(accepted);
             if let Err(error) = node.try_send(to, message.clone()) {
-                let _ = sender.send(Some((taken, message, error)));
+                let _ = sender.send(Some(Refused { accepted, message, error }));
                 return;
             }
         }

@@ -1,4 +1,8 @@
 //! A hash of serde's data model. Replicas of different releases compare it, so every constant here is frozen.
+//!
+//! Each value is hashed bottom-up to a [`Digest`]. Ordered items are combined with [`chain`]. Fields, map entries and the
+//! items of a set are summed, so that their order does not count. A struct leaves out its empty fields, so that adding a
+//! field changes no digest until the field is set.
 
 use std::any::type_name;
 use std::fmt::{Display, Write};
@@ -37,7 +41,7 @@ enum Kind {
 #[derive(Clone, Copy)]
 struct Digest {
     hash: u64,
-    /// A field with this value is left out.
+    /// Whether the value is zero, `false`, `None` or without content. A struct leaves out such a field.
     empty: bool,
 }
 
@@ -51,7 +55,8 @@ impl Digest {
     fn integer(kind: Kind, magnitude: u128) -> Self {
         let high = (magnitude >> 64) as u64;
         let low = magnitude as u64;
-        Self::new(kind, if high == 0 { low } else { chain(splitmix(high), low) }, magnitude == 0)
+        let content = if high == 0 { low } else { chain(splitmix(high), low) };
+        Self::new(kind, content, magnitude == 0)
     }
 
     #[inline]
@@ -59,6 +64,7 @@ impl Digest {
         Self::new(Kind::Text, xxh3_64(text.as_bytes()), text.is_empty())
     }
 
+    /// The digest of an enum variant that holds this value.
     fn in_variant(self, name: &str) -> Self {
         Self::new(Kind::Variant, chain(Self::text(name).hash, self.hash), false)
     }
@@ -84,6 +90,7 @@ struct Hasher {
 }
 
 impl Hasher {
+    /// Hashes a value that is one level deeper.
     fn nested<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<Digest> {
         self.depth.enter()?;
         let digest = value.serialize(&mut *self)?;
@@ -93,6 +100,7 @@ impl Hasher {
 
     fn open(&mut self, kind: Kind, variant: Option<&'static str>) -> Result<Compound<'_>> {
         self.depth.enter()?;
+        // A variant is a level of its own around its fields.
         if variant.is_some() {
             self.depth.enter()?;
         }
@@ -100,6 +108,7 @@ impl Hasher {
     }
 }
 
+/// Forwards narrow numbers to the widest type, so that the width of a number does not count.
 macro_rules! widen {
     ($wide:ident: $($method:ident $type:ty),*) => {$(
         #[inline]
@@ -196,6 +205,7 @@ impl<'a> Serializer for &'a mut Hasher {
         Ok(self.nested(value).map_err(|error| error.within(name))?.in_variant(name))
     }
 
+    // Serde's collections call this method, and only here is the collection's type known.
     fn collect_seq<I: IntoIterator<Item: Serialize>>(self, items: I) -> Result<Digest> {
         let mut compound = self.open(if is_ordered::<I>() { Kind::List } else { Kind::Set }, None)?;
         for item in items {
@@ -205,6 +215,7 @@ impl<'a> Serializer for &'a mut Hasher {
     }
 
     fn serialize_seq(self, _: Option<usize>) -> Result<Compound<'a>> {
+        // The type is unknown, and its order may differ between replicas.
         self.open(Kind::Set, None)
     }
 
@@ -250,6 +261,7 @@ struct Compound<'a> {
     hasher: &'a mut Hasher,
     kind: Kind,
     variant: Option<&'static str>,
+    /// The combined hash of the items so far.
     state: u64,
     /// The hash of the key whose value is next.
     key: u64,
@@ -264,6 +276,7 @@ impl Compound<'_> {
         let Digest { hash, empty } = value.serialize(&mut *self.hasher)?;
         self.state =
             if self.kind == Kind::Set { self.state.wrapping_add(hash) } else { chain(self.state, hash) };
+        // A tuple of empty values is empty, but a collection with any item is not.
         self.empty &= empty && self.kind == Kind::Tuple;
         Ok(())
     }
@@ -277,10 +290,14 @@ impl Compound<'_> {
     fn close(self) -> Result<Digest> {
         self.hasher.depth.leave(1 + usize::from(self.variant.is_some()));
         let digest = Digest::new(self.kind, self.state, self.empty);
-        Ok(self.variant.map_or(digest, |name| digest.in_variant(name)))
+        match self.variant {
+            Some(name) => Ok(digest.in_variant(name)),
+            None => Ok(digest),
+        }
     }
 }
 
+/// Implements the serde traits whose items have no names.
 macro_rules! unnamed {
     ($($trait:ident $method:ident),*) => {$(
         impl ser::$trait for Compound<'_> {
@@ -301,6 +318,7 @@ macro_rules! unnamed {
 unnamed!(SerializeSeq serialize_element, SerializeTuple serialize_element);
 unnamed!(SerializeTupleStruct serialize_field, SerializeTupleVariant serialize_field);
 
+/// Implements the serde traits whose items are named fields.
 macro_rules! named {
     ($($trait:ident)*) => {$(
         impl ser::$trait for Compound<'_> {
@@ -347,7 +365,8 @@ impl ser::SerializeMap for Compound<'_> {
         self.serialize_key(key)?;
         let value = value.serialize(&mut *self.hasher)?;
         // The fields of a struct with `flatten` have `str` keys. The keys of a real map have a sized type.
-        if !(value.empty && self.flattened && type_name::<K>() == "str") {
+        let is_empty_field = value.empty && self.flattened && type_name::<K>() == "str";
+        if !is_empty_field {
             self.entry(self.key, value);
         }
         Ok(())
