@@ -13,21 +13,25 @@ pub(crate) struct Group<S: StateMachine> {
     pub(crate) disks: BTreeMap<u64, SimulatedDisk>,
     pub(crate) nodes: BTreeMap<u64, Node<S>>,
     pub(crate) tune: fn(&mut Config),
+    /// Whether the nodes that start from here on replace a corrupt log.
+    pub(crate) heals: bool,
     boots: u64,
 }
 
-pub(crate) fn open(disk: &SimulatedDisk) -> Log<SimulatedDisk> {
+fn log_config() -> quorate_wal::Config {
     let (segment_bytes, record_bytes_max, stage_bytes_max) = (1 << 20, 256 << 10, 512 << 10);
-    let config =
-        quorate_wal::Config { segment_bytes, record_bytes_max, stage_bytes_max, ..Default::default() };
-    Log::with_disk(disk.clone(), config).expect("the log opens")
+    quorate_wal::Config { segment_bytes, record_bytes_max, stage_bytes_max, ..Default::default() }
+}
+
+pub(crate) fn open(disk: &SimulatedDisk) -> Log<SimulatedDisk> {
+    Log::with_disk(disk.clone(), log_config()).expect("the log opens")
 }
 
 impl<S: StateMachine> Group<S> {
     /// Starts nodes 1 to 3, and makes node 1 the leader.
     pub(crate) async fn new(tune: fn(&mut Config), machine: impl Fn(u64) -> S) -> Self {
         let (disks, nodes) = Default::default();
-        let mut group = Self { hub: MemoryHub::new(), disks, nodes, tune, boots: 0 };
+        let mut group = Self { hub: MemoryHub::new(), disks, nodes, tune, heals: false, boots: 0 };
         // Groups with different IDs draw different cluster instances.
         let mut config = Config::new(1);
         tune(&mut config);
@@ -62,7 +66,8 @@ impl<S: StateMachine> Group<S> {
         config.bootstrap.take_if(|_| id > 3);
         (self.tune)(&mut config);
         tune(&mut config);
-        let log = open(self.disks.entry(id).or_insert(SimulatedDisk::new(self.boots)));
+        let disk = self.disks.entry(id).or_insert(SimulatedDisk::new(self.boots));
+        let log = if self.heals { Log::with_disk_healing(disk.clone(), log_config())? } else { open(disk) };
         let draws = Draws { boot: BootId::new(self.boots), seed: self.boots };
         Node::start_with(config, log, machine, Arc::new(self.hub.links(id)), draws).await
     }

@@ -1,4 +1,6 @@
 //! What the driver of a `Node` may read and change, beyond the public interface.
+//!
+//! The driver does not repeat a setting when a corrupt log is replaced, so `Parts::inherit` must keep each one.
 
 use quorate_transport::Transport;
 

@@ -82,17 +82,40 @@ impl Parts {
     }
 
     /// For an engine that has started again without its log: takes over what describes the process, and not the log.
+    ///
+    /// That includes all that [`Engine::attach`](super::Engine::attach) and the driver have set, because neither sets it again.
     pub(super) fn inherit(&mut self, old: Self) {
-        self.proposals.has_typed_commands = old.proposals.has_typed_commands;
-        self.readiness.is_monitored = old.readiness.is_monitored;
-        self.stop_checks.inherit(&old.stop_checks);
-        self.handshake.cluster_name = old.handshake.cluster_name;
-        self.versions = old.versions.without_replay();
-        self.clocks = old.clocks;
-        self.verification.inherit(&old.verification);
-        self.repairs = old.repairs;
-        self.sleep = old.sleep;
-        self.conversion.is_bincode = old.conversion.is_bincode;
+        // The pattern has no `..`, so that a new part does not compile until it is listed here.
+        let Self {
+            proposals,
+            // The driver fails the pending calls.
+            admin: _,
+            // The members come from the new log, and the transport repeats its reports of duplicates.
+            member_list: _,
+            readiness,
+            stop_checks,
+            handshake,
+            versions,
+            vocabularies,
+            clocks,
+            verification,
+            repairs,
+            sleep,
+            conversion,
+            // It describes the old log.
+            rollback: _,
+        } = old;
+        self.proposals.has_typed_commands = proposals.has_typed_commands;
+        self.readiness.is_monitored = readiness.is_monitored;
+        self.stop_checks.inherit(&stop_checks);
+        self.handshake.cluster_name = handshake.cluster_name;
+        self.versions = versions.without_replay();
+        self.vocabularies = vocabularies.without_peers();
+        self.clocks = clocks;
+        self.verification.inherit(&verification);
+        self.repairs = repairs;
+        self.sleep = sleep;
+        self.conversion.is_bincode = conversion.is_bincode;
     }
 
     /// Borrows the administrative calls together with the parts that they need.

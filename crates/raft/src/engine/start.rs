@@ -113,6 +113,7 @@ impl Engine {
             database_bytes,
             releases_entries: false,
         };
+        // `Parts::inherit` must keep each of these settings when a corrupt log is replaced.
         let marks_commands = facts.schema.is_exact() && facts.has_typed_commands;
         parts.versions =
             Versions::new(state, facts.application_version, facts.vocabulary.is_some(), marks_commands);

@@ -3,11 +3,12 @@
 use std::marker::PhantomData;
 
 use quorate_raft::state_machine::Schema;
+use quorate_raft::status::Availability;
 use quorate_raft::{ApplyContext, Node, Outcome, ProposeError, SerdeStateMachine};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::pass;
+use super::{pass, until};
 use crate::group::Group;
 
 /// Counts its commands, which are of type `C`.
@@ -96,6 +97,17 @@ async fn upgrade<T: SerdeStateMachine + Default>(
     group.launch(id, T::default(), |_| {}).await.unwrap()
 }
 
+/// Restarts a node with a corrupt log, and waits until it has replaced the log and votes again.
+async fn heal<T: SerdeStateMachine + Default>(group: &mut Group<impl SerdeStateMachine>, id: u64) -> Node<T> {
+    group.stop(id).await;
+    assert!(group.disks[&id].flip_bit("store", 100));
+    group.heals = true;
+    let node = group.launch(id, T::default(), |_| {}).await.unwrap();
+    until(&node, |status| status.voter && status.availability == Availability::Ready).await;
+    assert!(group.disks[&id].names().iter().any(|name| name.contains(".damaged-")));
+    node
+}
+
 #[track_caller]
 fn assert_incompatible(result: Result<u64, ProposeError>, name: &str, lacking: &[u64]) {
     let error = result.unwrap_err();
@@ -125,6 +137,33 @@ async fn a_variant_is_refused_until_each_member_can_decode_it() {
     assert_eq!(group[1].propose(Old::Deposit { amount: 1 }).await, Ok(3));
     let third = upgrade::<Next>(&mut group, 1).await;
     assert_eq!(third.propose(New::Refund(1)).await, Ok(4));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_that_has_replaced_its_log_has_its_commands_checked() {
+    let mut group = Group::new(|_| {}, |_| Counter::<Old>::default()).await;
+    let canary = heal::<Counter<New>>(&mut group, 3).await;
+    assert_incompatible(canary.propose(New::Refund(1)).await, "`Refund`", &[1, 2]);
+    assert_eq!(canary.propose(New::Label(Vec::new())).await, Ok(1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_has_replaced_its_log_checks_commands() {
+    let mut group = Group::new(|_| {}, |_| Counter::<Old>::default()).await;
+    let canary = heal::<Counter<New>>(&mut group, 3).await;
+    canary.transfer_leadership(3).await.unwrap();
+    assert_incompatible(canary.propose(New::Refund(1)).await, "`Refund`", &[1, 2]);
+    assert_eq!(group[1].propose(Old::Close).await, Ok(1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_older_member_that_has_replaced_its_log_holds_a_command_back() {
+    let mut group = Group::new(|_| {}, |_| Counter::<Old>::default()).await;
+    let _older = heal::<Counter<Old>>(&mut group, 2).await;
+    let canary = upgrade::<Counter<New>>(&mut group, 3).await;
+    pass(2).await;
+    canary.transfer_leadership(3).await.unwrap();
+    assert_incompatible(canary.propose(New::Refund(1)).await, "`Refund`", &[1, 2]);
 }
 
 #[tokio::test(start_paused = true)]
