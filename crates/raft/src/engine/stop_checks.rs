@@ -58,9 +58,20 @@ impl StopChecks {
         (!self.checks.is_empty()).then_some(self.next_poll)
     }
 
-    /// Keeps the reservation of the engine that this one replaces.
+    /// Keeps the reasons why the peers must not rely on this process. The checks end with the engine that this one replaces.
     pub(super) fn inherit(&mut self, old: &Self) {
-        self.reserved_until = old.reserved_until;
+        let Self {
+            checks: _,
+            next_poll: _,
+            last_counted: _,
+            reserved_until,
+            stepping_down_until,
+            is_unsettled,
+        } = *old;
+        self.reserved_until = reserved_until;
+        self.stepping_down_until = stepping_down_until;
+        // The seed task reports only changes.
+        self.is_unsettled = is_unsettled;
     }
 
     /// Whether this node has a reservation.
