@@ -24,7 +24,7 @@ impl Engine {
         state.driver.releases_entries = true;
         self.parts.repairs.can_replace_log = heals;
         self.parts.readiness.is_monitored = true;
-        self.parts.versions.try_migrations(state, program.filter(|program| *program != recorded));
+        self.parts.versions.try_migrations(state, program);
     }
 
     /// Compares the transport's cluster ID with the stored name, and has a new name recorded. An adopted one is not recorded yet.

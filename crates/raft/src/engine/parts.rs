@@ -109,7 +109,7 @@ impl Parts {
         self.readiness.is_monitored = readiness.is_monitored;
         self.stop_checks.inherit(&stop_checks);
         self.handshake.cluster_name = handshake.cluster_name;
-        self.versions = versions.without_replay();
+        self.versions = versions.without_log();
         self.vocabularies = vocabularies.without_peers();
         self.clocks = clocks;
         self.verification.inherit(&verification);

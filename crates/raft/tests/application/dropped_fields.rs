@@ -1,6 +1,7 @@
 //! Changes of the state's types: none loses data silently, and the allowed ones raise no alarm.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use quorate_raft::recovery::{Backup, RecoveryError};
 use quorate_raft::state_machine::Schema;
@@ -418,6 +419,36 @@ async fn a_strict_follower_on_its_own_disk_still_catches_up_from_an_unversioned_
     pass(2).await;
     canary.transfer_leadership(3).await.unwrap();
     group.stop(2).await;
+    pass(120).await;
+    canary.propose_batch((50..100).map(|key| key.to_string())).await;
+    canary.snapshot().await.unwrap();
+    let follower = deploy::<Strict>(&mut group, 2).await.unwrap();
+    pass(20).await;
+    assert_eq!(follower.read(|it| it.entries.len()).await, Ok(100));
+    assert_eq!(follower.dropped_fields(), ["mode"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_strict_follower_that_has_replaced_its_log_still_catches_up_from_an_unversioned_addition() {
+    program!(Added { entries: Map, mode: Mode }, |it| &mut it.entries);
+    let mut group = filled::<Strict>(|config| {
+        config.snapshot_keep_entries = 0;
+        config.scrub_interval = Some(Duration::from_secs(2));
+    })
+    .await;
+    // The log fails while the node runs, after the program has been recorded as a reader of the node's data.
+    group.heals = true;
+    let healed = deploy::<Strict>(&mut group, 2).await.unwrap();
+    pass(2).await;
+    assert!(group.disks[&2].flip_bit("store", 100));
+    pass(30).await;
+    assert!(group.disks[&2].names().iter().any(|name| name.contains(".damaged-")));
+    assert!(healed.status().voter && healed.health().is_ok());
+    healed.shutdown().await;
+
+    let canary = deploy::<Added>(&mut group, 3).await.unwrap();
+    pass(5).await;
+    canary.transfer_leadership(3).await.unwrap();
     pass(120).await;
     canary.propose_batch((50..100).map(|key| key.to_string())).await;
     canary.snapshot().await.unwrap();

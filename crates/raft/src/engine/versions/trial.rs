@@ -21,10 +21,11 @@ pub(super) enum Trial {
 }
 
 impl Versions {
-    /// Turns trials on. `unrecorded_program` is this program, unless the identity names it already.
+    /// Turns trials on. `program` identifies this program, if the identity is to record it.
     #[cfg(feature = "driver")]
-    pub(crate) fn try_migrations(&mut self, state: &State, unrecorded_program: Option<u32>) {
-        self.unrecorded_program = unrecorded_program;
+    pub(crate) fn try_migrations(&mut self, state: &State, program: Option<u32>) {
+        self.program = program;
+        self.unrecorded_program = program.filter(|program| *program != state.identity().program);
         self.tries_migrations = true;
         self.repeat_trial(state);
     }
