@@ -37,8 +37,8 @@ pub enum Event {
         /// The last entry it covers.
         last: EntryId,
     },
-    /// A follower refused a snapshot: it is larger than its
-    /// [`snapshot_bytes_max`](crate::Config::snapshot_bytes_max). It is offered again from time to time.
+    /// On the leader: a follower refused a snapshot that is larger than the follower's
+    /// [`snapshot_bytes_max`](crate::Config::snapshot_bytes_max). The leader offers it again from time to time.
     SnapshotRefused {
         /// The follower.
         node: NodeId,
@@ -99,7 +99,7 @@ pub enum Event {
         /// The last applied entry when the states were compared.
         index: Index,
     },
-    /// This node has learned that the replicas differ and that no majority has the same state. It goes on serving, and
+    /// This node has learned that the replicas differ and that no majority has the same state. The node keeps serving, and
     /// [`Status::is_disputed`](crate::Status::is_disputed) is set while the [dispute](crate::manual::repair#disputes) lasts.
     #[doc(alias("divergence", "nondeterminism"))]
     #[non_exhaustive]
@@ -107,13 +107,14 @@ pub enum Event {
         /// The usual causes and the remedy, for an operator.
         advice: &'static str,
     },
-    /// An operator has kept one replica's state, and all reachable members now have that state.
+    /// An operator has ended a [dispute](crate::manual::repair#disputes) by choosing one replica's state. All reachable members
+    /// have that state.
     #[non_exhaustive]
     ReplicaKept {
         /// The replica that was kept.
         node: NodeId,
     },
-    /// This node's state differs from the one that is kept, and may be replaced now.
+    /// This node's state differs from the state that the cluster keeps. The backup step is over, so the state can be rebuilt.
     #[non_exhaustive]
     StateBackedUp {
         /// The last entry that the state has applied.
@@ -121,7 +122,7 @@ pub enum Event {
         /// The backup's path, or its name in the log's directory. `None` if the storage keeps no backups.
         backup: Option<String>,
     },
-    /// This node's state differs from the one that is kept, and could not be backed up.
+    /// This node's state differs from the state that the cluster keeps, and could not be backed up.
     #[non_exhaustive]
     BackupFailed {
         /// The last entry that the state has applied.
@@ -129,7 +130,7 @@ pub enum Event {
         /// The error of the storage or the state machine.
         reason: String,
     },
-    /// The state has no encoding, so the node took no snapshot. Its log grows until a later attempt succeeds.
+    /// The state could not be encoded, so the node took no snapshot. Its log grows until a later attempt succeeds.
     #[non_exhaustive]
     SnapshotFailed {
         /// The encoder's error.
@@ -142,12 +143,13 @@ pub enum Event {
         /// The difference.
         by: Duration,
     },
-    /// A node with a [`Seed`](crate::Seed) has a new reason why it has not formed or joined a cluster.
+    /// A node with a [`Seed`](crate::Seed) has not formed or joined a cluster yet. Emitted each time the reason changes.
     Waiting(Doubt),
-    /// On a leader with a [`Seed`](crate::Seed): it has changed the members, or tried to.
+    /// On a leader with a [`Seed`](crate::Seed): the leader has changed the members, or has tried to. The [`Decision`] says
+    /// what it did and why.
     #[doc(alias = "autopilot")]
     Decided(Box<Decision>),
-    /// Stored data is corrupt. The node serves on from its intact data while it [repairs](crate::manual::repair) that.
+    /// Stored data is corrupt. The node keeps serving from its intact data while it [repairs](crate::manual::repair) the damage.
     #[non_exhaustive]
     Damaged {
         /// The file, and what is wrong with it.
@@ -163,8 +165,8 @@ pub enum Event {
     LogSetAside,
     /// A leader's snapshot has replaced this node's quarantined state.
     Rebuilt,
-    /// Stored fields that held data were dropped, because the state machine's types lack them. Each is reported once, and with
-    /// each backup. `Node::dropped_fields` also has those from the start.
+    /// Stored fields that held data were dropped, because the state machine's types lack them. Emitted when a field is first
+    /// dropped, and with each backup. `Node::dropped_fields` also lists the fields that were dropped while the node started.
     #[doc(alias("data loss", "unknown fields"))]
     #[non_exhaustive]
     FieldsDropped {
@@ -175,7 +177,8 @@ pub enum Event {
         /// For a snapshot: the name of a backup of it in the log's directory.
         backup: Option<String>,
     },
-    /// The trial of the migration has failed, so the node does not declare its application version. It runs on, but is unhealthy.
+    /// A trial run of this program's migration has failed, so the node does not declare its application version. The node
+    /// keeps running, but is unhealthy.
     #[non_exhaustive]
     MigrationFailed {
         /// This program's version.
