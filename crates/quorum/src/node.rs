@@ -141,6 +141,7 @@ impl Node {
             is_cleaning: self.cx.standing.leftovers != Leftovers::Nothing,
             mismatches: self.peers.mismatches(),
             clock_ahead: self.peers.clock_ahead(),
+            clock_behind: self.peers.clock_behind(),
             addresses: self
                 .peers
                 .addresses

@@ -67,7 +67,7 @@ pub use self::start::{Builder, QUORUM_PROTOCOL};
 #[cfg(feature = "typed")]
 pub use self::typed::{Merge, Typed};
 use crate::node::Status;
-use crate::node::fitness::CLOCK_AHEAD;
+use crate::node::fitness::{CLOCK_AHEAD, CLOCK_BEHIND};
 use crate::types::error::Error;
 use crate::types::io::Event;
 use crate::types::keyspace::{Keyspace, Manner};
@@ -132,17 +132,21 @@ impl Store {
     }
 
     fn unhealthy(&self, reason: &'static str) -> Unhealthy {
-        match self.0.progress.borrow().clock_ahead {
-            Some(ahead) if reason == CLOCK_AHEAD => {
-                Unhealthy::new(format!("clock drift of {ahead:.1?}: {reason}"))
-            }
-            _ => Unhealthy::new(reason),
+        let drift = match reason {
+            CLOCK_AHEAD => self.0.progress.borrow().clock_ahead,
+            CLOCK_BEHIND => self.0.progress.borrow().clock_behind,
+            _ => None,
+        };
+        match drift {
+            Some(drift) => Unhealthy::new(format!("clock drift of {drift:.1?}: {reason}")),
+            None => Unhealthy::new(reason),
         }
     }
 }
 
 /// The node is healthy once it has [caught up](Store::filled), while it is in the view and not rejected by all other
-/// members, and its storage responds within 5 s. Its clock must not be [too far ahead](Progress::clock_ahead).
+/// members, and its storage responds within 5 s. Its clock must not be [too far ahead](Progress::clock_ahead)
+/// or [behind](Progress::clock_behind).
 /// Without a quorum it stays healthy, unless its operations have only failed for 5 s.
 impl quorate_driver::Handle for Store {
     type Status = Status;

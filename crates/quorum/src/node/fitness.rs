@@ -4,7 +4,8 @@ use super::Node;
 use crate::replication::context::metadata::Leftovers;
 
 /// The reasons that last until the operator acts.
-pub(crate) const NEEDS_OPERATOR: [&str; 5] = [NOT_MEMBER, JOIN_REFUSED, REJECTED, CLAIMED, CLOCK_AHEAD];
+pub(crate) const NEEDS_OPERATOR: [&str; 6] =
+    [NOT_MEMBER, JOIN_REFUSED, REJECTED, CLAIMED, CLOCK_AHEAD, CLOCK_BEHIND];
 const NOT_MEMBER: &str = "the node is not a member; if it was removed, shut it down, call `add_node` for it or start it on empty storage";
 const JOIN_REFUSED: &str = "the node is not a member, and cannot add itself: its settings differ from the members', or a \
                             member runs an older release; see its log";
@@ -14,6 +15,8 @@ const CLAIMED: &str = "the node is a cluster of its own, but a running cluster l
 pub(crate) const JOINING: &str = "the node is not a member yet; adding it needs all members to be up";
 pub(crate) const CLOCK_AHEAD: &str = "the node's clock is ahead of most other members' clocks by more than `Config::drift_max`, \
                                       so they reject its last-writer-wins writes; synchronize the clocks";
+pub(crate) const CLOCK_BEHIND: &str = "the node's clock is behind most members' clocks by more than `Config::drift_max`, so its \
+                                       last-writer-wins writes cannot replace recent values; synchronize the clocks";
 
 const BOOTSTRAPPING: &str =
     "the node is bootstrapping its cluster, and waits for the other initial members; start them";
@@ -34,8 +37,12 @@ impl Node {
             Some(if self.cx.standing.is_bootstrapping { BOOTSTRAPPING } else { CATCHING_UP })
         } else if self.peers.is_starting() {
             Some("the node is waiting for its peers' handshakes")
+        } else if self.peers.clock_ahead().is_some() {
+            Some(CLOCK_AHEAD)
+        } else if self.peers.clock_behind().is_some() {
+            Some(CLOCK_BEHIND)
         } else {
-            self.peers.clock_ahead().map(|_| CLOCK_AHEAD)
+            None
         }
     }
 

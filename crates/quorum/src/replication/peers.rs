@@ -395,6 +395,7 @@ impl Peers {
         let is_same_epoch = epoch == cx.view.epoch && !lacks_plan;
         let conflict = ours.conflict(theirs, is_same_epoch).or(objection);
         let mismatch = conflict.or_else(|| ours.difference(theirs));
+        self.clock_reported(cx, from, theirs.wall);
         let link = self.links.entry(from).or_default();
         let verified = State::Verified(theirs.store);
         // Only a hello that answers this process incarnation verifies a peer. Any other may have been delayed since before a restart.
@@ -404,10 +405,6 @@ impl Peers {
             None => State::Unknown,
         };
         link.agreed = if is_same_epoch && conflict.is_none() { epoch } else { 0 };
-        match theirs.wall {
-            Some(wall) => cx.peer_clocks.insert(from, (cx.now, wall)),
-            None => cx.peer_clocks.remove(&from),
-        };
         link.epoch = epoch;
         link.version = theirs.version;
         link.has_forsaken = theirs.has_forsaken;

@@ -6,14 +6,15 @@ use quorate_storage::error::StopReason;
 
 use super::Store;
 use crate::node::Status;
-use crate::node::fitness::NEEDS_OPERATOR;
+use crate::node::fitness::{CLOCK_AHEAD, CLOCK_BEHIND, NEEDS_OPERATOR};
 use crate::types::io::Input;
 use crate::types::progress::Progress;
 use crate::types::view::View;
 
 impl Store {
     /// Waits until the node's [`health`](crate::Handle::health) check passes. There is no timeout: a new node waits for its
-    /// state transfer, and for members that are down.
+    /// state transfer, and for members that are down. A node whose only fault is a wrong clock is ready, because that affects
+    /// only last-writer-wins keys.
     ///
     /// ```
     /// use std::{error::Error, time::Duration};
@@ -31,13 +32,13 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// Says what to do if the node has stopped, is no member and is not adding itself, is rejected by its cluster, or has a
-    /// clock that is too far ahead. A removed node first hands over its records.
+    /// Says what to do if the node has stopped, is no member and is not adding itself, or is rejected by its cluster.
+    /// A removed node first hands over its records.
     pub async fn ready(&self) -> Result<(), Unhealthy> {
         let is_final = |unfit: &Option<&str>| unfit.is_none_or(|reason| NEEDS_OPERATOR.contains(&reason));
         match self.0.unfit.clone().wait_for(is_final).await.map(|unfit| *unfit) {
+            Ok(None | Some(CLOCK_AHEAD | CLOCK_BEHIND)) => self.0.driver.health(),
             Ok(Some(reason)) => Err(self.unhealthy(reason)),
-            Ok(None) => self.0.driver.health(),
             Err(_) => Err(Unhealthy::stopped("the node has stopped")),
         }
     }

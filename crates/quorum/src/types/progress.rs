@@ -43,6 +43,8 @@ pub struct Progress {
     /// How far this node's clock is ahead of most of its peers' clocks, if that exceeds
     /// [`Config::drift_max`](crate::Config::drift_max) and the node has a last-writer-wins keyspace. The node is then unhealthy.
     pub clock_ahead: Option<Duration>,
+    /// How far this node's clock is behind most members' clocks, under the same conditions. The node is then unhealthy.
+    pub clock_behind: Option<Duration>,
     /// The addresses that the nodes of the view have advertised.
     pub addresses: BTreeMap<NodeId, String>,
     /// How many more members can fail before some key could lose its quorum. It starts at 0, and can be 12 s old. A sans-IO

@@ -59,11 +59,13 @@ async fn a_node_with_a_fast_clock_is_unhealthy_and_both_messages_name_the_drift(
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_a_clock_that_is_ahead_of_most_others_makes_its_node_unhealthy() {
+async fn only_a_clock_that_differs_from_most_others_makes_its_node_unhealthy() {
     let (stores, offsets) = cluster(&Network::new(), [0; 3]).await;
     for (millis, expected) in [
         ([400, 0, 0], [true; 3]),
-        ([0, 0, -2000], [true; 3]),
+        ([0, 0, -400], [true; 3]),
+        ([0, 0, -2000], [true, true, false]),
+        ([2000, 0, -2000], [false, true, false]),
         ([5000, 5000, 5000], [true; 3]),
         ([5000, 6000, 5000], [true, false, true]),
     ] {
@@ -95,6 +97,42 @@ async fn expiry_follows_the_clocks_after_all_were_set_back() {
     }
     sleep(3 * NOTICED).await;
     assert_eq!(names(&stores[0]).get("key").await, Ok(Some("value".into())));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_with_a_slow_clock_is_unhealthy_also_beside_a_dead_node() {
+    let (stores, offsets) = cluster(&Network::new(), [0; 3]).await;
+    stores[1].shutdown().await;
+    offsets[2].store(-2000, Relaxed);
+    sleep(NOTICED).await;
+    assert_eq!(healthy(&stores), [true, false, false]);
+    let reason = stores[2].health().unwrap_err().to_string();
+    assert!(reason.contains("clock drift of 2.0s: the node's clock is behind"), "{reason}");
+
+    offsets[2].store(0, Relaxed);
+    sleep(NOTICED).await;
+    assert_eq!(healthy(&stores), [true, false, true]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_with_a_wrong_clock_is_ready() {
+    let (stores, _) = cluster(&Network::new(), [2000, 0, -2000]).await;
+    assert_eq!(healthy(&stores), [false, true, false]);
+    for store in &stores {
+        store.ready().await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn all_nodes_stay_healthy_while_all_clocks_are_set_back() {
+    let (stores, offsets) = cluster(&Network::new(), [0; 3]).await;
+    for step in 1..=100 {
+        for offset in &offsets {
+            offset.store(-1000 * (step / 3), Relaxed);
+        }
+        sleep(Duration::from_millis(100)).await;
+        assert_eq!(healthy(&stores), [true; 3], "step {step}");
+    }
 }
 
 const NOTICED: Duration = Duration::from_secs(3);

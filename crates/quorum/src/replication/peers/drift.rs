@@ -1,7 +1,10 @@
-//! Notices that this node's clock is so far ahead that its peers reject its timestamps.
+//! Notices that this node's clock is so far ahead that its peers reject its timestamps, or so far behind that its writes lose.
 //!
 //! A hello carries its sender's wall clock. A hello that was delayed makes the sender seem behind, so a peer that seems
-//! behind is greeted again, and the round trip is subtracted from the difference.
+//! behind is greeted again, and the round trip is subtracted from the difference. No delay makes a peer seem ahead.
+//!
+//! The node with the median clock is neither ahead nor behind, so drift never makes all nodes unhealthy. Of two clocks, the
+//! earlier one counts as right, because the other node accepts its timestamps.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,6 +22,10 @@ pub(super) struct Drift {
     behind: BTreeMap<NodeId, Measurement>,
     /// How far this node is ahead of most of the peers that answer, if that is more than `drift_max`.
     ahead: Option<Duration>,
+    /// For each peer, how many hellos in a row have shown its clock to be more than `drift_max` ahead.
+    hellos_ahead: BTreeMap<NodeId, u32>,
+    /// How far this node is behind most members, if that is more than `drift_max`.
+    lag: Option<Duration>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -36,6 +43,25 @@ impl Peers {
         self.drift.ahead
     }
 
+    pub(crate) fn clock_behind(&self) -> Option<Duration> {
+        self.drift.lag
+    }
+
+    /// Notes the wall clock in a peer's hello.
+    pub(super) fn clock_reported(&mut self, cx: &mut Ctx, peer: NodeId, wall: Option<Time>) {
+        match wall {
+            Some(wall) => cx.peer_clocks.insert(peer, (cx.now, wall)),
+            None => cx.peer_clocks.remove(&peer),
+        };
+        let lag = wall.zip(cx.clock.time(cx.now)).map(|(theirs, own)| theirs.since(own));
+        if lag.is_some_and(|lag| lag > cx.config.drift_max) && cx.peers().contains(&peer) {
+            let hellos = self.drift.hellos_ahead.entry(peer).or_default();
+            *hellos = hellos.saturating_add(1);
+        } else {
+            self.drift.hellos_ahead.remove(&peer);
+        }
+    }
+
     /// Compares the clocks, if that is due. Call it after each reading of the wall clock.
     pub(crate) fn check_drift(&mut self, cx: &mut Ctx) {
         if cx.now < self.drift.check_at || self.is_starting() {
@@ -46,12 +72,26 @@ impl Peers {
         if !cx.config.keyspaces.values().any(|keyspace| keyspace.manner == Manner::LastWriter) {
             return;
         }
-        // Expiry follows the others' clocks meanwhile, and those may have been set back too since the last handshake.
-        if cx.clock_lag().is_some() {
-            for peer in cx.peers() {
+        self.check_behind(cx);
+        self.check_ahead(cx);
+    }
+
+    fn check_behind(&mut self, cx: &mut Ctx) {
+        let peers = cx.peers();
+        self.drift.hellos_ahead.retain(|peer, _| peers.contains(peer));
+        // The lag is extrapolated from the last handshakes. The others' clocks may have been set back or stopped too since
+        // then, so new handshakes must confirm it.
+        let lag = cx.clock_lag();
+        if lag.is_some() {
+            for peer in peers {
                 self.greet(cx, peer);
             }
         }
+        let is_confirmed = self.drift.hellos_ahead.values().any(|hellos| *hellos >= CONFIRMATIONS_MIN);
+        self.drift.lag = if is_confirmed { lag } else { None };
+    }
+
+    fn check_ahead(&mut self, cx: &mut Ctx) {
         let earlier = std::mem::take(&mut self.drift.behind);
         let mut compared = 0;
         let mut leads = Vec::new();
