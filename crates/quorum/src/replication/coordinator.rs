@@ -220,8 +220,10 @@ impl Coordinator {
                 return self.refused(cx, pending, at, Refusal::Drift);
             }
             // This node's clock is too far behind to pass the stored timestamp, so the write would lose to an earlier one.
-            Answer::Later { stamp, .. }
+            // It may lose to a concurrent one, as with any clock.
+            Answer::Later { stamp, held }
                 if matches!(pending.phase, Phase::Write { .. })
+                    && pending.overtaken.sent.is_some_and(|sent| held > cx.now.since(sent))
                     && cx.clock.admit(cx.now, stamp).is_err()
                     && cx.clock_lag().is_some() =>
             {

@@ -120,7 +120,7 @@ pub enum Error {
         /// The feature.
         feature: &'static str,
     },
-    /// A last-writer-wins write has lost to the key's stored value, because the coordinator's clock is more than
+    /// A last-writer-wins write has lost to a value that was stored before it began, because the coordinator's clock is more than
     /// [`Config::drift_max`](crate::Config::drift_max) behind most members' clocks. Some replicas may have stored the write.
     #[error(
         "write outcome unknown: {acked} of {needed} required replicas acknowledged, because the coordinator's clock is \

@@ -126,6 +126,21 @@ async fn a_write_that_a_slow_clock_makes_lose_is_not_acknowledged() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_write_through_a_slow_clock_may_lose_to_a_concurrent_one() {
+    let cluster = with_a_slow_clock().await;
+    let (right, slow) = (cluster.sessions(1), cluster.sessions(3).at(Level::ALL));
+    right.put("first", "value").await.unwrap();
+    slow.put("second", "value").await.unwrap();
+    sleep(SECOND).await;
+    right.put("first", "value").await.unwrap();
+    slow.put("second", "value").await.unwrap();
+
+    let results = tokio::join!(right.put("ada", "right"), slow.put("ada", "slow"));
+    assert_eq!(results, (Ok(()), Ok(())));
+    assert_eq!(right.get("ada").await, Ok(Some("right".into())));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_fast_clock_hides_no_value() {
     let mut cluster = Cluster::new(3).await;
     cluster.sessions(1).put_with_ttl("ada", "value", 60 * SECOND).await.unwrap();
