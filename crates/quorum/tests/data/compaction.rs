@@ -70,3 +70,52 @@ async fn a_removed_node_hands_over_its_increment_after_a_compaction() {
     converge().await;
     assert_eq!(views(&cluster, 1).get("home").await, Ok(117));
 }
+
+/// Adds enough writers on node 1 for two compactions of a nearly compacted counter, which is then at 35.
+async fn compact_twice(cluster: &mut Cluster) {
+    for _ in 0..19 {
+        add_writer(cluster, 1).await;
+        sleep(2 * SECOND).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_increment_on_a_copy_that_has_missed_two_compactions_is_not_acknowledged_and_lost() {
+    let mut cluster = nearly_compacted().await;
+    let directory = tempfile::tempdir().unwrap();
+    let file = |node: u64| directory.path().join(node.to_string());
+    cluster.store(3).backup(file(3)).await.unwrap();
+    compact_twice(&mut cluster).await;
+    for node in [1, 2] {
+        cluster.store(node).backup(file(node)).await.unwrap();
+    }
+
+    for node in 1..=3 {
+        cluster.stop(node).await;
+        let mut disk = SimulatedStorage::new(StoreId::new(node.into()));
+        restore(file(node), &mut disk).unwrap();
+        cluster.disks.insert(node, disk);
+    }
+    for node in 1..=3 {
+        cluster.start(node, Start::Found).await;
+    }
+    cluster.ready().await;
+    views(&cluster, 3).increment("home", 100).await.unwrap_err();
+    converge().await;
+    views(&cluster, 3).increment("home", 1000).await.unwrap();
+    assert_eq!(views(&cluster, 1).get("home").await, Ok(1035));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_removed_node_that_has_missed_two_compactions_finishes_its_handover() {
+    let mut cluster = nearly_compacted().await;
+    cluster.network.isolate(NodeId::new(3));
+    views(&cluster, 3).at(Level::ONE).increment("home", 100).await.unwrap();
+    cluster.store(1).remove_node(3).await.unwrap();
+    compact_twice(&mut cluster).await;
+
+    cluster.network.heal_all();
+    sleep(120 * SECOND).await;
+    assert!(cluster.disks[&3].scan(VIEWS, &[], usize::MAX).unwrap().records.is_empty());
+    assert_eq!(views(&cluster, 1).get("home").await, Ok(35));
+}

@@ -120,7 +120,10 @@ impl Handover {
     /// Returns the key once a majority of its replicas has the record.
     pub(super) fn answered(&mut self, cx: &mut Ctx, reply: Reply, answer: &Answer) -> Option<Key> {
         match answer {
-            Answer::Done => return self.confirm(cx, reply.from, reply.call.operation),
+            // `Changed` means that the replica has merged all that it can of a copy that has missed two compactions.
+            Answer::Done | Answer::Refused(Refusal::Changed) => {
+                return self.confirm(cx, reply.from, reply.call.operation);
+            }
             Answer::Refused(refusal) if self.records.contains_key(&reply.call.operation) => {
                 cx.update_replica(reply.from, *refusal);
                 if *refusal == Refusal::Drift {

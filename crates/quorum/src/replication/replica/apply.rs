@@ -233,11 +233,19 @@ impl Replica {
             Source::Coordinator => Takeover::Late,
             Source::Replica => Takeover::Whole,
         };
+        // The merge keeps the removals of a copy that has missed two compactions. It drops the other updates, so it must not
+        // count toward their level.
+        let answer = match (&merged, &other, source) {
+            (Record::Crdt(ours), Record::Crdt(theirs), Source::Coordinator) if ours.has_compacted(theirs) => {
+                Answer::Refused(Refusal::Changed)
+            }
+            _ => Answer::Done,
+        };
         if !merged.merge(&other, takeover)? {
-            return Ok((Answer::Done, None));
+            return Ok((answer, None));
         }
         let change = if merged == other { Change::encoded(other, bytes) } else { Change::to(merged) };
-        Ok((Answer::Done, Some(change)))
+        Ok((answer, Some(change)))
     }
 
     /// Stores a causal value under a new dot of this node's actor.

@@ -10,6 +10,7 @@
 //!
 //! An update below the floor is lost. So the floor stays one generation behind, and a copy that has missed one compaction can
 //! still be written and merged. Such a copy may come from a backup, or from a node that was removed while it was away.
+//! A replica does not acknowledge the write of a copy that has missed two.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -113,6 +114,11 @@ impl State {
 
     pub(crate) fn generation(&self) -> u32 {
         self.generation
+    }
+
+    /// Whether a merge drops what `other` has last added, because its generation is below this state's floor.
+    pub(crate) fn has_compacted(&self, other: &Self) -> bool {
+        other.generation < self.compacted.floor
     }
 
     /// Makes the replicas that merge this state continue as new writers.
