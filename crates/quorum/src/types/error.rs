@@ -195,8 +195,8 @@ pub enum Refusal {
     Drift,
     /// The record would have too many siblings or bytes.
     #[error(
-        "the record would exceed `Config::record_bytes_max` or `Config::siblings_max`; write a smaller value, or \
-         replace the siblings by writing with the context of a read"
+        "the record would exceed `Config::record_bytes_max` or `Config::siblings_max`; write a smaller value, remove \
+         entries from the set or map, or replace the siblings by writing with the context of a read"
     )]
     TooLarge,
     /// The request or its record cannot be decoded, or contradicts the stored record.

@@ -70,6 +70,24 @@ async fn a_full_set_refuses_an_addition_and_allows_a_removal() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_limit_on_values_applies_to_a_member_and_not_to_a_removal() {
+    let mut cluster = Cluster::stopped(1);
+    let mut config = cluster.config(1, Start::Found);
+    config.value_bytes_max = 8;
+    cluster.start_on(Arc::new(cluster.network.join(NodeId::new(1))), config).await;
+    cluster.ready().await;
+    let carts = cluster.store(1).set(CARTS).unwrap();
+    for member in 0..100 {
+        carts.add("ada", format!("{member:08}")).await.unwrap();
+    }
+    let error = carts.add("ada", "123456789").await.unwrap_err();
+    assert!(error.to_string().contains("value_bytes_max"), "{error}");
+
+    carts.remove_observed("ada", &carts.get("ada").await.unwrap()).await.unwrap();
+    assert!(carts.get("ada").await.unwrap().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_keyspace_keeps_its_data_type() {
     let mut cluster = Cluster::new(3).await;
     assert!(cluster.store(1).counter(CARTS).unwrap_err().to_string().contains("another data type"));

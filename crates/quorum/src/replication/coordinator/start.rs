@@ -15,6 +15,7 @@ use super::round::Round;
 use super::sloppy;
 use crate::replication::context::Ctx;
 use crate::replication::peers::Peers;
+use crate::types::config::unions;
 use crate::types::crdt::Update;
 use crate::types::error::Error;
 use crate::types::io::Output;
@@ -64,17 +65,17 @@ impl Coordinator {
             return invalid("key", "its keyspace is not in `Config::keyspaces`");
         };
         let manner = keyspace.manner;
+        let kind = keyspace.kind();
         if !is_supported(&action, manner) {
             return invalid("action", "not supported by the keyspace's consistency mode");
         }
-        if let Some(feature) = new_feature(&action, keyspace.kind(), session.is_some())? {
+        if let Some(feature) = new_feature(&action, kind, session.is_some())? {
             if let Some(peer) = peers.member_without_features(cx) {
                 return Err(Error::Unsupported { peer, feature });
             }
         }
-        let value_bytes = value(&action).map_or(0, Bytes::len);
-        if value_bytes > cx.config.value_bytes_max {
-            return invalid("value", "exceeds `Config::value_bytes_max`");
+        if let Some(value) = value(&action) {
+            check_size(cx, value, kind)?;
         }
         let (mut level, sloppy) = match &action {
             Action::Read { level } | Action::Put { level, .. } => (*level, None),
@@ -280,6 +281,25 @@ fn new_feature(action: &Action, kind: Kind, has_session: bool) -> Result<Option<
         Action::Put { value: Some(value), .. } if is_update(value) => Ok(Some("sets, maps and counters")),
         _ => invalid("action", "not an `Update` of the keyspace's data type"),
     }
+}
+
+/// Limits the size of a value, or of what an update adds. An update may remove as much as a merged record can hold.
+fn check_size(cx: &Ctx, value: &Bytes, kind: Kind) -> Result<(), Error> {
+    let invalid = |field, reason| Err(Error::Invalid { field, reason });
+    let mut value_bytes = value.len();
+    if let Kind::Crdt(_) = kind {
+        value_bytes = Update::decode(value.clone()).map_or(value.len(), |update| update.added_bytes());
+    }
+    if value_bytes > cx.config.value_bytes_max {
+        return invalid("value", "exceeds `Config::value_bytes_max`");
+    }
+    if value.len() > cx.config.record_bytes_max.saturating_mul(unions(cx.view.replicas)) {
+        return invalid(
+            "observed",
+            "has more entries than a record can hold; remove them in parts, with `retain`",
+        );
+    }
+    Ok(())
 }
 
 /// Whether a keyspace of this consistency mode has the action.

@@ -59,6 +59,11 @@ impl Update {
         Action::Put { level, value: Some(self.encode()), context: Context::default() }
     }
 
+    /// The size of the member, or of the field and its value, that it adds.
+    pub(crate) fn added_bytes(&self) -> usize {
+        self.added.as_ref().map_or(0, |entry| entry.name.len() + entry.value.len())
+    }
+
     /// Whether it changes nothing.
     #[cfg(feature = "driver")]
     pub(crate) fn is_empty(&self) -> bool {
