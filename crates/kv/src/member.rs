@@ -38,8 +38,8 @@ impl Member {
     /// Starts a member that keeps its data in memory. The arguments are those of [`Node::start`].
     ///
     /// It does not wait for the other members. The first calls do, within their timeout. The store's own
-    /// [limits](crate::Limits) take the place of `Config::snapshot_bytes_max`. `Config::quarantine` and the divergence check
-    /// are always on.
+    /// [limits](crate::Limits) take the place of `Config::snapshot_bytes_max`. `Config::quarantine` and the divergence check,
+    /// which compares the replicas' states, are always on.
     ///
     /// ```
     /// use std::sync::Arc;
@@ -92,6 +92,7 @@ impl Member {
         let next_expiry = store.next_expiry();
         let options = store.options;
         let node = Node::start(config, log, store, transport).await?;
+        // After a restore, the revision must pass those that the restore has lost, before any client is served.
         let advanced =
             if options.has_monotonic_revisions { maintenance::advance_revision(&node).await } else { Ok(()) };
         let member =
@@ -102,7 +103,8 @@ impl Member {
         member
     }
 
-    /// Starts the client server and the background tasks. It is not generic, so that they are compiled only in this crate.
+    /// Starts the client server and the background tasks. Unlike `start_with`, this function is not generic, so
+    /// that they are compiled only in this crate.
     fn serve(
         node: &Node<Store>,
         server: ServerConfig,
@@ -113,6 +115,7 @@ impl Member {
         let server = Server::start(node, server)?;
         let mut tasks = JoinSet::new();
         let maintenance = Arc::new(Maintenance::new(node.clone(), may_commit_version));
+        // Moves the replicated clock when a lease is due to expire.
         tasks.spawn(clock::run(node.clone(), next_expiry));
         if let Some(age) = options.history_age {
             let maintenance = Arc::clone(&maintenance);
@@ -122,6 +125,7 @@ impl Member {
             let maintenance = Arc::clone(&maintenance);
             tasks.spawn(async move { maintenance.limit_history(bytes).await });
         }
+        // The `Kv` and its clones keep the server and the tasks running. Dropping the last one stops them.
         let services = Arc::new(Services { _server: server, _tasks: tasks });
         Ok(Self { kv: Kv::new(Client::local(node), Some(services)), node: node.clone(), maintenance })
     }

@@ -103,7 +103,9 @@ use crate::{Clock, ConfigError, Rejected};
 /// and while it holds fewer than `minimum_calls`.
 #[doc(alias("circuit breaker", "circuit_breaker", "CircuitBreaker"))]
 pub struct Breaker {
-    /// The [`StateWord`].
+    /// The state, its epoch and the probe counts, packed into a [`StateWord`] so that one compare-and-swap changes them all.
+    ///
+    /// The epoch counts the transitions. A permit carries the epoch that admitted it, which is how a late result is recognized.
     word: AtomicU64,
     /// End of the open or half-open period, written before the transition is published.
     period_end: AtomicU64,
@@ -184,22 +186,26 @@ impl Breaker {
         let word = self.load();
         // Reading the clock costs more than the breaker, so it is skipped while no rule depends on the time.
         let skips_clock = word.kind() == Kind::Closed && !self.counts_slow_calls() && !self.has_time_window();
+        // A closed breaker admits every call. Its permit gets a placeholder for the start time.
         let mut permit = if skips_clock {
             BreakerPermit::new(self, word.epoch(), Time::ZERO)
         } else {
             self.acquire(clock.now())?
         };
         let result = call();
+        // Fast path: a success that cannot cause a transition. A count window ignores the time.
         if skips_clock
             && result.is_ok()
             && self.is_unchanged(word)
             && self.window.try_count_success(word.epoch(), Time::ZERO)
         {
+            // Tells the permit's `Drop` that the call was not abandoned.
             permit.is_recorded = true;
             return Ok(result);
         }
         let now = clock.now();
         if skips_clock {
+            // The start is unknown. A duration of zero keeps the placeholder from making the call look slow.
             permit.began = now;
         }
         if result.is_ok() {
@@ -282,7 +288,9 @@ impl Breaker {
                 !reopens || now >= self.open_period_end(word, self.decided_at(now))
             }
             Kind::HalfOpen if self.has_free_probe_slot(word) => true,
+            // After `reconfigure` has lowered `probes`, the completed probes may be enough for the next call to close it.
             Kind::HalfOpen => word.in_flight() == 0 && self.decision(word) == Some(Decision::Close),
+            // A call does not wait for another thread's transition to end.
             Kind::ForcedOpen | Kind::InTransition => false,
         }
     }
@@ -343,14 +351,14 @@ impl Breaker {
     #[inline]
     pub(crate) fn record_result(&self, epoch: u32, began: Time, now: Time, failed: bool) {
         let slow = self.tunables.is_slow(now.as_nanos().saturating_sub(began.as_nanos()));
-        // Fast path: a success that cannot cause a transition.
+        // Fast path: a timely success, in the closed state that admitted it, which cannot cause a transition.
         let is_success = !failed && !slow && self.is_unchanged(StateWord::new(Kind::Closed, epoch));
         if !is_success || !self.window.try_count_success(epoch, now) {
             self.record_and_evaluate(epoch, began, now, CallResult { failed, slow });
         }
     }
 
-    /// Whether the state is still `word` and the configuration is unchanged.
+    /// Whether the state is still `word`, and no `reconfigure` has left new thresholds to be checked against the window.
     #[inline]
     fn is_unchanged(&self, word: StateWord) -> bool {
         self.load() == word && !self.tunables.has_changed()

@@ -39,6 +39,17 @@
 //! # }
 //! ```
 
+// How a call runs:
+//
+// | Step | Module |
+// |---|---|
+// | The stages are checked and sorted into levels | `plan` |
+// | A state machine decides each step of a call | `flow` |
+// | An async or a blocking driver performs the steps | `call`, `blocking` |
+// | The call passes the admission policies, and later releases them | `passage` |
+// | The call's one timer | `sleeping` |
+// | Concurrency permits that outlive the call | `kept` |
+
 // Rustdoc lists the methods of `Pipeline` in the order of these modules. The blank lines keep rustfmt from sorting them.
 mod plan;
 
@@ -263,12 +274,13 @@ impl<C: Clock> Pipeline<C> {
 
     /// A generator for the jitter of one call.
     fn fork_rng(&self) -> Rng {
+        // The step is SplitMix64's. It is odd, so no seed repeats within 2^64 calls.
         Rng::from_seed(self.seed.fetch_add(0x9e37_79b9_7f4a_7c15, Ordering::Relaxed))
     }
 }
 
 impl<C> Pipeline<C> {
-    /// The stage that makes a call again, if there is one.
+    /// The name, for an error message, of a stage that may send a request more than once.
     #[cfg(feature = "tower")]
     pub(crate) fn repeats(&self) -> Option<&'static str> {
         let plan = self.plan.load();

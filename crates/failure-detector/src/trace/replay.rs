@@ -40,44 +40,51 @@ impl Score {
 }
 
 /// Replays a trace into `detector`, without resetting it, and scores the heartbeats after the warm-up.
+///
+/// `level` is the suspicion threshold.
 pub fn replay(trace: &Trace, detector: &mut (impl Detector + ?Sized), level: f64) -> Score {
     let beats = trace.beats();
     let mut skips = trace.skips.iter().peekable();
     let mut mistakes = 0u64;
     let mut suspected_nanos = 0u64;
-    let mut detection = 0u128;
+    let mut detection_nanos_sum = 0u128;
     let mut scored = 0u64;
-    let mut skipped = 0u64;
-    for (at, beat) in beats.iter().enumerate() {
+    let mut skipped_nanos = 0u64;
+    // Each turn scores the gap between one heartbeat and the next.
+    for (index, beat) in beats.iter().enumerate() {
         detector.heartbeat(*beat);
         let deadline = detector.deadline(level);
-        let skip = skips.next_if(|(before, _)| *before == at + 1).map(|(_, by)| *by);
-        if let Some(by) = skip {
-            detector.skip(by);
+        // A skip is a part of the gap for which the peer is not to blame, such as a pause of the observer.
+        let mut skip = Duration::ZERO;
+        if let Some(&(_, duration)) = skips.next_if(|(beats_before, _)| *beats_before == index + 1) {
+            skip = duration;
+            detector.skip(skip);
         }
-        if at < trace.warm {
+        let is_warm_up = index < trace.warm;
+        if is_warm_up {
             continue;
         }
-        let (Some(deadline), Some(next)) = (deadline, beats.get(at + 1)) else { continue };
+        let (Some(deadline), Some(next)) = (deadline, beats.get(index + 1)) else { continue };
         scored += 1;
-        detection += u128::from(deadline.as_nanos().saturating_sub(beat.at.as_nanos()));
-        let by = skip.unwrap_or_default();
-        skipped = skipped.saturating_add(nanos(by).min(nanos(next.at.since(beat.at))));
-        let deadline = deadline + by;
+        detection_nanos_sum += u128::from(deadline.as_nanos().saturating_sub(beat.at.as_nanos()));
+        let gap = next.at.since(beat.at);
+        skipped_nanos = skipped_nanos.saturating_add(nanos(skip).min(nanos(gap)));
+        let deadline = deadline + skip;
         if next.at > deadline {
             mistakes += 1;
             suspected_nanos += next.at.as_nanos() - deadline.as_nanos();
         }
     }
-    let from = beats.get(trace.warm).map_or(0, |beat| beat.at.as_nanos());
-    let time = beats.last().map_or(0, |beat| beat.at.as_nanos().saturating_sub(from)).saturating_sub(skipped);
+    let start_nanos = beats.get(trace.warm).map_or(0, |beat| beat.at.as_nanos());
+    let end_nanos = beats.last().map_or(0, |beat| beat.at.as_nanos());
+    let watched_nanos = end_nanos.saturating_sub(start_nanos).saturating_sub(skipped_nanos);
     Score {
-        detection: Duration::from_nanos((detection / u128::from(scored.max(1))) as u64),
+        detection: Duration::from_nanos((detection_nanos_sum / u128::from(scored.max(1))) as u64),
         mistakes,
-        mistakes_per_hour: mistakes as f64 / (time.max(1) as f64 / NANOS_PER_HOUR),
-        watched: Duration::from_nanos(time),
+        mistakes_per_hour: mistakes as f64 / (watched_nanos.max(1) as f64 / NANOS_PER_HOUR),
+        watched: Duration::from_nanos(watched_nanos),
         mistake_duration: Duration::from_nanos(suspected_nanos.checked_div(mistakes).unwrap_or(0)),
-        accuracy: 1.0 - suspected_nanos as f64 / time.max(1) as f64,
+        accuracy: 1.0 - suspected_nanos as f64 / watched_nanos.max(1) as f64,
     }
 }
 
@@ -87,6 +94,7 @@ pub fn replay(trace: &Trace, detector: &mut (impl Detector + ?Sized), level: f64
 pub fn calibrate(method: Method, trace: &Trace, mistakes_per_hour: f64) -> f64 {
     let (mut low, mut high) = method.levels(trace.interval());
     while high / low > 1.001 {
+        // The precision is relative, so the search halves the ratio of the bounds and not their difference.
         let middle = (low * high).sqrt();
         if trace.replay(method, middle).mistakes_per_hour <= mistakes_per_hour {
             high = middle;

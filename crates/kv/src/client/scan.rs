@@ -11,8 +11,9 @@ use crate::{Entry, Error, Keys, Kv, Revision, Watch};
 
 /// Reads keys in order, in pages, as they were at one revision. It holds nothing on the server.
 ///
-/// It may outlast the history of that revision, as when it rewrites each key. The history must only cover the writes during
-/// two pages, and the keys that change ahead of the scan must have at most 16 MiB.
+/// A scan can go on after the store has compacted that revision, as may happen if the caller rewrites each key that it reads.
+/// To that end, it keeps in memory the old entries of the unread keys that change. This has two limits: the store's history must
+/// cover the writes made while two pages are read, and those old entries must fit in 16 MiB.
 ///
 /// ```
 /// use quorate_kv::{Error, Keys, Kv};
@@ -33,14 +34,15 @@ use crate::{Entry, Error, Keys, Kv, Revision, Watch};
 pub struct Scan {
     kv: Kv,
     keys: Keys,
-    /// The keys that are left.
+    /// The keys that are left, or `None` after the last page.
     rest: Option<Keys>,
     revision: Option<Revision>,
     page_size: u64,
-    /// Identifies the log that the revision belongs to, so that a restore is noticed. It is set by the first page.
+    /// Identifies the log that the revision belongs to, so that a restore is noticed. Each page sets it.
     read_token: Option<ReadToken>,
     has_values: bool,
     store_revision: Option<Revision>,
+    /// Turns a page of a later revision into one of `revision`, which may have been compacted. The first page sets it.
     overlay: Option<Overlay>,
 }
 
@@ -97,21 +99,25 @@ impl Scan {
     /// [`Error::Restored`] if the cluster was restored meanwhile. After a [transient](Error::is_transient) error, call again.
     pub async fn next_page(&mut self) -> Result<Option<Vec<Entry>>, Error> {
         while let Some(keys) = self.rest.clone() {
-            // The client's token covers the first page, and a server must have caught up with that. A stronger level stays,
-            // because a server that is cut off may not have been compared with its peers.
+            // After the first page, a local read could reach a server that lacks the scan's revision. A sequential read waits
+            // until the server has caught up with the client's token, which covers that page. A stronger level is not lowered,
+            // because a server that is cut off may not have had its state checked against its peers'.
             let consistency = match self.kv.consistency {
                 Consistency::Local if self.read_token.is_some() => Consistency::Sequential,
                 consistency => consistency,
             };
+            // The page is read at the overlay's base, without the entries that were put after the scan's own revision.
             let revisions = self.revision.map(|own| (self.overlay.as_ref().map_or(own, Overlay::base), own));
             let read =
                 self.kv.scan_page(consistency, keys.clone(), revisions, self.page_size, self.has_values);
+            // Meanwhile the overlay fetches the old entries of the keys that have changed, which moves its base forward.
             let follow = async {
                 let Some(overlay) = &mut self.overlay else { return Ok(()) };
                 overlay.follow(&self.kv, consistency, &keys, self.has_values).await
             };
             let page = try_join(read, follow).await;
             let (mut page, ()) = self.unless_restored(page)?;
+            // Without `at`, the scan's revision is the store's at the first page.
             let revision = *self.revision.get_or_insert(page.current);
             self.overlay
                 .get_or_insert_with(|| Overlay::new(revision, page.current))
@@ -120,6 +126,7 @@ impl Scan {
             self.read_token = Some(self.kv.client.read_token());
             self.rest = page.next.map(|next| from_key(&keys, &next));
             let mut entries = page.entries;
+            // A server of release 0.1.2 sends the values anyway.
             if !self.has_values {
                 entries.iter_mut().for_each(|entry| entry.value.clear());
             }

@@ -10,28 +10,39 @@ use crate::types::error::Misconfiguration;
 use crate::types::identity::Identity;
 
 impl Engine {
-    /// Turns on what gives a driver more outputs than it gets by default. An idle follower asks a new leader how far
-    /// behind it is, for `Status::availability`, entries leave the cache early, and a migration is tried first.
-    pub(crate) fn run_in_node(&mut self, applier: &mut AnyApplier, heals: bool) {
+    /// Turns on the features that `Node`'s driver supports. They are off by default, because they produce outputs that a user's
+    /// own driver does not expect.
+    pub(crate) fn run_in_node(&mut self, applier: &mut AnyApplier, can_replace_log: bool) {
+        // A strict schema refuses stored fields that the user's types lack, unless a newer program can be assumed to have
+        // written them. `program` is a hash of this program's types and version, and is `None` under other schemas. The
+        // identity records the last program that has read this node's data.
         let program = applier.program();
         let state = &mut self.state;
+        // A node that starts empty will hold only what its cluster sends it.
         if program.is_some() && state.log.last() == 0 && Identity::read(state.hard()).is_some() {
             state.set_identity(Identity { program: Identity::ANY_PROGRAM, ..state.identity() });
         }
         let recorded = state.identity().program;
         applier.state.drops.has_read_data = program == Some(recorded);
         applier.state.drops.has_joined_empty = recorded == Identity::ANY_PROGRAM;
+
+        // An entry leaves the cache once it is applied and replicated.
         state.driver.releases_entries = true;
-        self.parts.repairs.can_replace_log = heals;
+        self.parts.repairs.can_replace_log = can_replace_log;
+        // An idle follower asks a new leader how far behind it is, for `Status::availability`.
         self.parts.readiness.is_monitored = true;
+        // The node tries its migration before it declares a newer application version, whose commit cannot be undone.
         self.parts.versions.try_migrations(state, program);
     }
 
-    /// Compares the transport's cluster ID with the stored name, and has a new name recorded. An adopted one is not recorded yet.
+    /// Fails if the storage belongs to a cluster of another name than the transport's.
+    ///
+    /// The handshake stores the transport's name once a leader is known.
     pub(crate) fn bind_cluster(&mut self, transport: &dyn Transport) -> Result<(), Misconfiguration> {
-        let configured = transport.local().cluster;
-        self.parts.handshake.cluster_name = configured.is_named().then_some(configured);
-        let configured = transport.adopted_cluster().unwrap_or(configured);
+        let local = transport.local().cluster;
+        self.parts.handshake.cluster_name = local.is_named().then_some(local);
+        // While the cluster changes to a name, the transport has "adopted" that name. It is compared, but not stored yet.
+        let configured = transport.adopted_cluster().unwrap_or(local);
         match self.state.identity().name {
             Some(stored) if stored != configured => {
                 Err(Misconfiguration::WrongCluster { stored, configured })
@@ -40,11 +51,13 @@ impl Engine {
         }
     }
 
-    /// Has the peers' stop checks count this node as unhealthy, for a reason that only its seed task knows.
+    /// Notes whether this node still waits for its address to be recorded, or for its role. Only the task that joins the
+    /// cluster through a seed knows that. While the node waits, a peer that checks whether it may stop counts it as unhealthy.
     pub(crate) fn set_unsettled(&mut self, is_unsettled: bool) {
         self.parts.stop_checks.is_unsettled = is_unsettled;
     }
 
+    /// Whether the state machine is corrupt or has diverged, and is out of use until a leader's snapshot replaces it.
     pub(crate) fn is_quarantined(&self) -> bool {
         self.parts.repairs.is_quarantined()
     }

@@ -53,7 +53,8 @@ fn rsplit_unquoted(text: &[u8], separator: u8) -> impl Iterator<Item = &[u8]> {
     let parts = std::iter::from_fn(move || {
         let text = rest?;
         let at = (0..text.len()).rfind(|&at| {
-            // An opening quote follows `=`, so a quote after a backslash is inside its string.
+            // Read from the right, a quoted string ends at its opening quote. That one follows `=`, so a quote that follows a
+            // backslash is an escaped one inside the string.
             if text[at] == b'"' && !(is_quoted && text[..at].ends_with(b"\\")) {
                 is_quoted = !is_quoted;
             }

@@ -1,4 +1,11 @@
-//! Fetches events for subscriptions, in the background. A stream is a task with one poll in flight for many of them.
+//! Fetches events for subscriptions, in the background.
+//!
+//! Each subscription has a [`Queue`] of fetched events, and a cursor: its position in the feed. A [`Stream`] is a task that fills
+//! many queues with one long poll at a time. It asks for the keys of all its queues from their lowest cursor on, and each queue
+//! takes its own part of the page that comes back.
+//!
+//! A queue with a backlog would hold back the others of its stream. It therefore moves to a stream of [`Kind::Behind`], and
+//! returns to one of [`Kind::Current`] when it has caught up.
 
 use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -19,7 +26,7 @@ use crate::types::read_token::ReadToken;
 /// The streams of one client, or of one subscription on a member.
 pub(crate) struct Streams {
     origin: Origin,
-    /// Those of `Kind::Current`, with their runtimes.
+    /// The streams of `Kind::Current`, each with the runtime that runs it. Only these are shared with later subscriptions.
     current: Mutex<Vec<(Option<tokio::runtime::Id>, WeakStreamSender)>>,
 }
 
@@ -70,13 +77,16 @@ impl Streams {
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         current.retain(|(_, stream)| stream.strong_count() > 0);
         let runtime = runtime_id();
-        let open = current.iter().filter(|(on, stream)| {
-            kind == Kind::Current && *on == runtime && stream.strong_count() < QUEUES_MAX
-        });
-        if let Some(sender) =
-            open.filter_map(|(_, stream)| stream.upgrade()).find(|sender| !sender.is_closed())
-        {
-            return sender;
+        if kind == Kind::Current {
+            for (its_runtime, stream) in current.iter() {
+                // Each queue holds one sender.
+                if *its_runtime != runtime || stream.strong_count() >= QUEUES_MAX {
+                    continue;
+                }
+                if let Some(sender) = stream.upgrade().filter(|sender| !sender.is_closed()) {
+                    return sender;
+                }
+            }
         }
         let (sender, joins) = unbounded_channel();
         if kind == Kind::Current {
@@ -95,6 +105,7 @@ impl Streams {
         sender
     }
 
+    /// Fetches one page, with a token that names its log. If `waits`, this is a long poll, which waits for an event.
     async fn poll(
         &self,
         cursor: Cursor,
@@ -118,28 +129,34 @@ struct Stream {
     streams: Arc<Streams>,
     kind: Kind,
     joins: UnboundedReceiver<Weak<Queue>>,
-    /// Those that the poll in flight is for, and those that have joined since it began.
+    /// The queues that the poll in flight is for.
     queues: Vec<Weak<Queue>>,
+    /// The queues that have joined since that poll began.
     joined: Vec<Weak<Queue>>,
     /// Whether more events followed the last page.
     was_full: bool,
 }
 
 impl Stream {
+    /// Polls until the last queue has left, which closes `joins`.
+    ///
     /// A new queue interrupts a poll that waits. The next poll does not wait, so a series of joins starves no queue.
-    async fn run(mut self) -> Option<()> {
+    async fn run(mut self) {
         let created = Instant::now();
         let mut waits = false;
         loop {
             self.queues.append(&mut self.joined);
             self.queues.extend(std::iter::from_fn(|| self.joins.try_recv().ok()));
             let Some((cursor, filter)) = self.request() else {
-                self.joined.push(self.joins.recv().await?);
+                let Some(queue) = self.joins.recv().await else { return };
+                self.joined.push(queue);
                 continue;
             };
             let result = {
                 let start = Instant::now();
                 let Self { streams, joins, joined, .. } = &mut self;
+                // Yields `None` if `joins` closes. A poll that does not wait is never interrupted by a join, so the
+                // loop then only collects the new queues.
                 let interruption = async {
                     while joined.is_empty() || !waits {
                         joined.retain(|queue| queue.strong_count() > 0);
@@ -150,7 +167,10 @@ impl Stream {
                 };
                 match select(pin!(streams.poll(cursor, filter, waits)), pin!(interruption)).await {
                     Either::Left((result, _)) => Some(result),
-                    Either::Right((is_open, _)) => is_open.map(|()| None)?,
+                    // A new queue has interrupted the poll.
+                    Either::Right((Some(()), _)) => None,
+                    // The last queue has left.
+                    Either::Right((None, _)) => return,
                 }
             };
             waits = result.is_some() && self.kind != Kind::Behind;
@@ -160,7 +180,7 @@ impl Stream {
         }
     }
 
-    /// The lowest cursor, and the keys of all queues.
+    /// The lowest cursor, and the keys of all queues. `None` if there is no queue.
     fn request(&mut self) -> Option<(Cursor, Filter)> {
         self.queues.retain(|queue| queue.strong_count() > 0);
         let queues = self.queues.iter().filter_map(Weak::upgrade);
@@ -176,19 +196,20 @@ impl Stream {
     /// Hands each queue its part of a result, and moves those that need another stream.
     fn deliver(&mut self, result: &Result<(Page, ReadToken), FeedError>, age: Duration) {
         let is_old_server = matches!(result, Err(FeedError::Client(ClientError::VersionRequired(_))));
-        let mut loads = Vec::new();
+        let mut deliveries = Vec::new();
         for queue in self.queues.drain(..).filter_map(|queue| queue.upgrade()) {
-            let load = queue.change(|state| {
+            let delivery = queue.change(|state| {
                 let mut bytes = 0;
                 match result {
-                    Ok((page, log)) => bytes = state.receive(&queue.keys, page, *log),
+                    Ok((page, token)) => bytes = state.receive(&queue.keys, page, *token),
                     Err(_) if is_old_server => {}
                     Err(error) => state.fail(error.clone()),
                 }
-                state.stream.as_ref().map(|_| (state.cursor, bytes))
+                // A queue leaves its stream when it is full, or has failed for good.
+                state.stream.is_some().then_some((state.cursor, bytes))
             });
-            if let Some((cursor, bytes)) = load {
-                loads.push(Load { queue, cursor, bytes });
+            if let Some((cursor, bytes)) = delivery {
+                deliveries.push(Delivery { queue, cursor, bytes });
             }
         }
         let (has_more, next) = match result {
@@ -202,42 +223,46 @@ impl Stream {
             Kind::Single if result.is_ok() && age >= SINGLE_FOR => Some(Kind::Current),
             _ => None,
         };
-        let was_full = std::mem::replace(&mut self.was_full, has_more == Some(true));
+        let is_full = has_more == Some(true);
+        let was_full = std::mem::replace(&mut self.was_full, is_full);
         match next_kind {
             Some(kind) => {
-                for load in &loads {
-                    load.queue.join(self.streams.find_stream(kind));
+                for delivery in &deliveries {
+                    delivery.queue.join(self.streams.find_stream(kind));
                 }
             }
-            None if self.was_full => self.split(loads, next, was_full),
-            None => self.queues.extend(loads.iter().map(|load| Arc::downgrade(&load.queue))),
+            None if is_full => self.split(deliveries, next, was_full),
+            None => self.queues.extend(deliveries.iter().map(|delivery| Arc::downgrade(&delivery.queue))),
         }
     }
 
-    /// After a full page that ends at `next`, moves the queues with a backlog away from the others.
-    fn split(&mut self, loads: Vec<Load>, next: Cursor, is_repeated: bool) {
-        // The backlog belongs to the queues that hold the others back, or else to those that take more than their share.
-        let is_uneven = loads.iter().any(|load| load.cursor > next);
-        let total = loads.iter().map(|load| load.bytes).sum::<usize>();
-        let count = loads.len();
-        let (busy, others): (Vec<_>, Vec<_>) = loads
-            .into_iter()
-            .partition(|load| if is_uneven { load.cursor == next } else { load.bytes * count > total });
-        // A page shows only a few of many busy queues, so the rest are tried in groups.
+    /// After a full page that ends at `next`, moves the queues with a backlog away from the others. `is_repeated` says
+    /// whether the page before was full too.
+    fn split(&mut self, deliveries: Vec<Delivery>, next: Cursor, is_repeated: bool) {
+        // If some queues are past the page, the backlog belongs to the rest, which hold them back. If all are at its end, the
+        // backlog belongs to the queues that took more bytes than the mean.
+        let is_any_ahead = deliveries.iter().any(|delivery| delivery.cursor > next);
+        let total = deliveries.iter().map(|delivery| delivery.bytes).sum::<usize>();
+        let count = deliveries.len();
+        let (busy, others): (Vec<_>, Vec<_>) = deliveries.into_iter().partition(|delivery| {
+            if is_any_ahead { delivery.cursor == next } else { delivery.bytes * count > total }
+        });
+        // A page shows only a few of many busy queues, so a queue that got nothing may have a backlog too. These n queues
+        // move to about √n streams of √n each. A group without a backlog returns after one poll.
         let (unknown, staying): (Vec<_>, Vec<_>) =
-            others.into_iter().partition(|load| is_repeated && !is_uneven && load.bytes == 0);
+            others.into_iter().partition(|delivery| is_repeated && !is_any_ahead && delivery.bytes == 0);
         for group in unknown.chunks(unknown.len().isqrt().max(1)).chain(busy.chunks(QUEUES_MAX)) {
             let sender = self.streams.find_stream(Kind::Behind);
-            for load in group {
-                load.queue.join(sender.clone());
+            for delivery in group {
+                delivery.queue.join(sender.clone());
             }
         }
-        self.queues.extend(staying.iter().map(|load| Arc::downgrade(&load.queue)));
+        self.queues.extend(staying.iter().map(|delivery| Arc::downgrade(&delivery.queue)));
     }
 }
 
-/// A queue after a page, and how much it has taken of that.
-struct Load {
+/// A queue after a page: its new cursor, and how many bytes of the page it has taken.
+struct Delivery {
     queue: Arc<Queue>,
     cursor: Cursor,
     bytes: usize,
@@ -260,5 +285,7 @@ impl Drop for Stream {
 const QUEUES_MAX: usize = 256;
 /// Spaces the interruptions, because a server may not learn that a poll was cancelled.
 const POLL_TIME_MIN: Duration = Duration::from_millis(10);
+/// How long a stream of `Kind::Single` runs before its queue tries a shared stream again.
 const SINGLE_FOR: Duration = Duration::from_secs(60);
+/// The longest wait of a poll of a member's own buffer.
 const MEMBER_WAIT: Duration = Duration::from_secs(3600);

@@ -66,9 +66,10 @@ pub(crate) struct VoteRequest {
     pub(crate) store: StoreId,
     /// The last entry of the candidate's log.
     pub(crate) last: EntryId,
-    /// Whether this node may vote for the candidate at all.
+    /// Whether this node may vote for the candidate at all. It is always true in wire format 2. In format 1, this node must be a
+    /// voter, and the candidate must not have changed its store.
     pub(crate) is_admitted: bool,
-    /// Whether an admitted candidate has the same store as in its earlier requests.
+    /// Whether an admitted candidate is known to have the same store as in its earlier requests. Only format 1 checks that.
     pub(crate) has_known_store: bool,
 }
 
@@ -81,6 +82,7 @@ impl VoteRequest {
         self.last >= state.log.last_id()
     }
 
+    /// The conditions that the paper lacks: the checks of format 1, and agreement on the members of a new cluster.
     fn is_eligible(&self, state: &State) -> bool {
         self.is_admitted && bootstrap::may_vote(state, self.candidate, self.last)
     }
@@ -222,6 +224,8 @@ impl Election {
     }
 
     /// Answers whether a vote would be granted. It resets no timer, so a node that keeps asking delays no election.
+    ///
+    /// `round` is the term that the candidate would enter.
     pub(super) fn pre_vote_requested(&self, state: &mut State, request: VoteRequest, round: Term) {
         let granted = round > state.term()
             && request.is_eligible(state)
@@ -236,6 +240,10 @@ impl Election {
     /// at least as up to date as its own.
     ///
     /// The caller has checked that the request is of the current term. It sends the returned answer once the vote is durable.
+    /// A node that knows this term's leader refuses, because the election is over.
+    ///
+    /// A change to the rule may also concern [`ignores`](Self::ignores), which drops some requests before they get here, and
+    /// [`pre_vote_requested`](Self::pre_vote_requested), which predicts this answer.
     pub(super) fn vote_requested(&mut self, state: &mut State, request: VoteRequest) -> bool {
         // A repeated request is granted again, but the stored vote names only a node, which may be asking from another disk.
         let is_free =

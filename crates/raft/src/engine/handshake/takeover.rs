@@ -1,8 +1,9 @@
 //! Fences a cluster whose backup was restored under an ID that is not one of its members.
 //!
-//! Such a node may have replaced the cluster, or may be a rehearsal. The old cluster stops only on two of these signs:
+//! This code runs in the old cluster. The restored cluster, its *successor*, may be meant to replace it, or may be a rehearsal
+//! of a restore. A node of the old cluster stops (is fenced) only if at least two of these three signs hold:
 //!
-//! * The restored node lists this one in its config, so it listened for it and found no working cluster.
+//! * The successor's config lists this node. The successor has then listened for the old cluster, and found it not working.
 //! * This cluster was down, and has only just returned.
 //! * A voter of this cluster is missing.
 //!
@@ -19,21 +20,24 @@ use crate::types::error::Misconfiguration;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Takeover {
-    /// The node started with a log, and has not found a leader that was elected without it.
+    /// Whether the whole cluster may have been down: this node started with a log, and has not found a leader that was elected
+    /// without its vote.
     may_have_returned: bool,
     has_had_leader: bool,
+    /// This node's term when it started.
     first_term: Term,
     leaderless_since: Time,
-    claim: Option<Claim>,
+    successor: Option<Successor>,
     /// A node that is not a member, but answers at a voter's address.
     stranger: Option<NodeId>,
 }
 
 /// What is known of a working cluster that was restored from this one.
 #[derive(Clone, Copy, Debug)]
-struct Claim {
+struct Successor {
     peer: NodeId,
     first_heard: Time,
+    /// Whether this node is among the initial members in the successor's config.
     lists_this_node: bool,
 }
 
@@ -53,26 +57,29 @@ impl Takeover {
         } else if !self.has_had_leader {
             self.has_had_leader = true;
             // A leader that was elected without this node shows that the cluster has run on.
-            self.may_have_returned &= state.term() > self.first_term && state.hard().vote == state.leader();
+            let helped_to_elect = state.term() > self.first_term && state.hard().vote == state.leader();
+            self.may_have_returned &= helped_to_elect;
         }
     }
 
-    /// The configured nodes that are not members, if one of them could be on the other side of a restore.
+    /// The non-members to send a hello to, so that an old cluster and its successor find each other.
+    ///
+    /// Only two kinds of node look for the other side: the leader of a restored cluster, and a node that has just returned.
     pub(super) fn listed_strangers(&self, state: &State) -> Vec<NodeId> {
         let is_restored = !state.configuration().predecessors.is_empty() && state.is_leader();
-        if !is_restored && !self.has_returned_by(state, state.now) {
+        if !is_restored && !self.had_just_returned(state, state.now) {
             return Vec::new();
         }
         let listed = state.config.addresses.keys().copied().chain(state.config.initial_members());
         listed.chain(self.stranger).filter(|node| *node != state.node() && !state.is_member(*node)).collect()
     }
 
-    /// Returns whether the node that answered for `dialled` could be a successor.
+    /// Notes that `found` has answered at the address of `dialled`. Returns whether `found` could belong to a successor.
     pub(super) fn note_stranger(&mut self, state: &State, dialled: NodeId, found: NodeId) -> bool {
         let is_relevant = found != state.node()
             && !state.is_member(found)
             && state.configuration().voters.contains(dialled)
-            && self.has_returned_by(state, state.now);
+            && self.had_just_returned(state, state.now);
         if is_relevant {
             self.stranger = Some(found);
         }
@@ -81,27 +88,26 @@ impl Takeover {
 
     /// Handles the hello of a working cluster that was restored from this one.
     pub(super) fn successor_heard(&mut self, state: &mut State, peer: NodeId, hello: &Hello) {
-        let first_heard = self.claim.map_or(state.now, |claim| claim.first_heard);
-        self.claim =
-            Some(Claim { peer, first_heard, lists_this_node: hello.bootstrap.contains(&state.node()) });
-        let lacks_voter = match state.leadership() {
-            Some(leadership) => {
-                let is_silent =
-                    |node: &NodeId| leadership.peer(*node).is_some_and(|peer| !peer.is_reachable(state));
-                state.now.since(leadership.elected()) > state.config.election_timeout_max
-                    && state.configuration().voters.keys().any(is_silent)
-            }
-            None if state.leader().is_none()
-                && state.now.since(self.leaderless_since) >= startup_time(state) =>
-            {
-                true
-            }
-            // The leader decides.
-            None => return,
-        };
-        self.fence_if_replaced(state, lacks_voter);
+        let first_heard = self.successor.map_or(state.now, |successor| successor.first_heard);
+        let lists_this_node = hello.bootstrap.contains(&state.node());
+        self.successor = Some(Successor { peer, first_heard, lists_this_node });
+
+        // The leader decides for the cluster. Another node decides only if no leader has been elected in time.
+        if let Some(leadership) = state.leadership() {
+            let is_silent =
+                |node: &NodeId| leadership.peer(*node).is_some_and(|peer| !peer.is_reachable(state));
+            // The voters get an election timeout to answer a new leader.
+            let lacks_voter = state.now.since(leadership.elected()) > state.config.election_timeout_max
+                && state.configuration().voters.keys().any(is_silent);
+            self.fence_if_replaced(state, lacks_voter);
+        } else if state.leader().is_none() && state.now.since(self.leaderless_since) >= startup_time(state) {
+            // A failure to elect a leader counts as a missing voter.
+            let lacks_voter = true;
+            self.fence_if_replaced(state, lacks_voter);
+        }
     }
 
+    /// Decides on a new leader, before it accepts a write. A voter is missing if this node has had no contact with it.
     pub(super) fn election_won(&self, state: &mut State) {
         let is_missing = |node: &NodeId| *node != state.node() && state.contacts.get(*node).is_none();
         let lacks_voter = state.configuration().voters.keys().any(is_missing);
@@ -109,16 +115,19 @@ impl Takeover {
     }
 
     fn fence_if_replaced(&self, state: &mut State, lacks_voter: bool) {
-        let Some(Claim { peer, first_heard, lists_this_node }) = self.claim else { return };
-        let signs = [lists_this_node, self.has_returned_by(state, first_heard), lacks_voter];
-        let is_open = state.now.since(first_heard) <= startup_time(state).saturating_mul(3);
+        let Some(Successor { peer, first_heard, lists_this_node }) = self.successor else { return };
+        let signs = [lists_this_node, self.had_just_returned(state, first_heard), lacks_voter];
+        let has_two_signs = signs.into_iter().filter(|sign| *sign).count() >= 2;
+        let is_soon_after_contact = state.now.since(first_heard) <= startup_time(state).saturating_mul(3);
         // A member with a restored copy was added by mistake.
-        if is_open && !state.is_member(peer) && signs.into_iter().filter(|sign| *sign).count() >= 2 {
+        let is_added_by_mistake = state.is_member(peer);
+        if has_two_signs && is_soon_after_contact && !is_added_by_mistake {
             state.fence(Misconfiguration::Fenced);
         }
     }
 
-    fn has_returned_by(&self, state: &State, time: Time) -> bool {
+    /// Whether, at `time`, this cluster had only just returned from being down.
+    fn had_just_returned(&self, state: &State, time: Time) -> bool {
         self.may_have_returned && time.since(state.started) <= startup_time(state).saturating_mul(2)
     }
 }

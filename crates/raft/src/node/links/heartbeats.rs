@@ -1,5 +1,5 @@
-//! Coalesces the periodic heartbeats of all groups into one message for each peer. An empty batch still shows that
-//! the process is alive, so sleeping groups need no heartbeats of their own.
+//! Coalesces the periodic heartbeats of all Raft groups in a process into one message for each peer. An empty batch still
+//! shows that the process is alive, so idle ("sleeping") groups need no heartbeats of their own.
 //!
 //! A batch is a tag byte and any number of records: a group (u64), a length (u32) and an envelope. An empty envelope
 //! says that the sender has stopped that group.
@@ -32,13 +32,16 @@ pub(super) struct Heartbeats(Mutex<BTreeMap<NodeId, Peer>>);
 #[derive(Default)]
 struct Peer {
     batch: BytesMut,
+    /// Ticks since the last batch to the peer.
     since_sent: u32,
+    /// Ticks since the last batch from the peer.
     since_heard: u32,
     is_down: bool,
 }
 
 impl Peer {
-    fn records(&mut self) -> &mut BytesMut {
+    /// The batch, which gets its tag here if it is new.
+    fn tagged_batch(&mut self) -> &mut BytesMut {
         if self.batch.is_empty() {
             self.batch.put_u8(TAG);
         }
@@ -46,7 +49,7 @@ impl Peer {
     }
 
     fn push(&mut self, group: u64, envelope: &[u8]) -> Option<Bytes> {
-        let batch = self.records();
+        let batch = self.tagged_batch();
         batch.put_u64_le(group);
         batch.put_u32_le(envelope.len() as u32);
         batch.put_slice(envelope);
@@ -55,7 +58,7 @@ impl Peer {
 
     fn take(&mut self) -> Bytes {
         self.since_sent = 0;
-        std::mem::take(self.records()).freeze()
+        std::mem::take(self.tagged_batch()).freeze()
     }
 }
 
@@ -74,8 +77,8 @@ impl Heartbeats {
         self.lock().iter_mut().filter_map(|(node, peer)| Some((*node, peer.push(group, &[])?))).collect()
     }
 
-    /// Notes a batch from a peer, and returns whether that was down. An unknown peer gets batches from now on, because its
-    /// sleeping groups would otherwise never learn that this node is back with an empty disk.
+    /// Notes a batch from a peer, and returns whether the peer was down. An unknown peer gets batches from now on, because
+    /// its sleeping groups would otherwise never learn that this node is back with an empty disk.
     pub(super) fn heard(&self, from: NodeId) -> bool {
         let mut peers = self.lock();
         let peer = peers.entry(from).or_default();
@@ -107,10 +110,11 @@ impl Heartbeats {
     }
 }
 
+/// Splits a batch into its groups and envelopes. The caller has recognized it by its [`TAG`].
 pub(super) fn decode(batch: Bytes) -> Result<Vec<(u64, Bytes)>, WireError> {
     let mut reader = Reader::new(batch);
     let mut records = Vec::new();
-    reader.u8()?;
+    let _tag = reader.u8()?;
     while !reader.is_empty() {
         records.push((reader.u64()?, reader.counted_bytes()?));
     }

@@ -2,6 +2,9 @@
 //!
 //! A session keeps the number and the response of its latest command, so a retry gets that response and is not applied again
 //! (Ongaro's thesis, section 6.3). Sessions expire by the leader's stamps in the log, so all replicas expire one at the same entry.
+//!
+//! Format 2.1 added the application version, so `application.is_some()` is the test for whether the cluster has committed that
+//! format. Rules that older members lack wait for it, or the replicas would diverge.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,12 +27,14 @@ pub(crate) struct Ledger {
     /// The term and the leader's monotonic clock at the latest stamp.
     pub(crate) stamped: (Term, u64),
     sessions: BTreeMap<SessionId, Session>,
+    /// The sessions in the order of expiry. A renewal does not update it, so it may list a session too early.
     deadlines: Deadlines,
     large: LargeResponses,
     /// The application version. `None` before format 2.1.
     pub(crate) application: Option<u32>,
     /// The time from each term's last stamp to the next term's first, as far as a leader was known.
     between_terms: u64,
+    /// Set once the sessions are stored in a file of their own, so that a checkpoint holds only the changed ones.
     pub(crate) delta: Option<Delta>,
 }
 
@@ -45,14 +50,18 @@ pub(crate) struct Delta {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Session {
+    /// In nanoseconds.
     timeout: u64,
+    /// The value of [`Ledger::elapsed`] after which the session expires.
     deadline: u64,
     /// The number of the latest command.
     sequence: Option<u64>,
+    /// That command's encoded response, unless it is yet to be recorded, could not be encoded or was dropped.
     response: Option<Bytes>,
 }
 
-/// The evictable sessions that hold a large response, by deadline.
+/// The evictable sessions that hold a large response, by deadline. A session's ID says whether it is evictable: its client can
+/// replace it.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 struct LargeResponses {
     sizes: BTreeMap<(u64, SessionId), usize>,
@@ -72,8 +81,9 @@ impl LargeResponses {
     }
 }
 
-/// `sessions_max` bounds the responses up to this size.
+/// Responses up to this size are never dropped, because `sessions_max` bounds their total.
 const SMALL_RESPONSE_BYTES: usize = 512;
+/// How long a session must have been unused before a new one may evict it.
 const EVICTION_IDLE_NANOS: u64 = 1_000_000_000;
 
 /// The leader's clocks, in nanoseconds.
@@ -81,7 +91,8 @@ const EVICTION_IDLE_NANOS: u64 = 1_000_000_000;
 pub(crate) struct Stamp {
     /// Zero if the leader could not check its clock.
     pub(crate) wall: u64,
-    /// In format 2.1, zero is no earlier than the last stamp of an earlier term.
+    /// Each term has its own origin. In format 2.1, the origin is no earlier than the last stamp of an earlier term, so a term's
+    /// first stamp is a lower bound for the time since then.
     pub(crate) monotonic: u64,
 }
 
@@ -110,12 +121,14 @@ impl Ledger {
         self.stamped = (term, stamp.monotonic);
         self.wall = self.wall.max(stamp.wall);
         while self.deadlines.earliest() < self.elapsed {
+            // `earliest` is only a lower bound, because the session may have been renewed. `first` finds the true deadline.
             let first = self.deadlines.first(|id| Some(self.sessions.get(&id)?.deadline));
             let Some((_, id)) = first.filter(|(deadline, _)| *deadline < self.elapsed) else { break };
             self.close(id);
         }
     }
 
+    /// Sets the wall clock to the stamp, even if that moves it back. Fails if the leader could not check its clock.
     pub(crate) fn reset_time(&mut self, stamp: Stamp) -> Result<(), ProposeError> {
         if stamp.wall == 0 {
             return Err(ProposeError::NoLeader);
@@ -148,12 +161,12 @@ impl Ledger {
 
     /// The evictable session that expires first, if it is idle. Members without format 2.1 would not evict it.
     fn evictable(&mut self) -> Option<SessionId> {
-        self.application?;
+        self.application?; // Before format 2.1, nothing is evicted.
         let deadline =
             |id: SessionId| if id.is_evictable() { Some(self.sessions.get(&id)?.deadline) } else { None };
         let (deadline, id) = self.deadlines.first(deadline)?;
-        let used = deadline.saturating_sub(self.sessions.get(&id)?.timeout);
-        (self.elapsed.saturating_sub(used) >= EVICTION_IDLE_NANOS).then_some(id)
+        let last_used = deadline.saturating_sub(self.sessions.get(&id)?.timeout);
+        (self.elapsed.saturating_sub(last_used) >= EVICTION_IDLE_NANOS).then_some(id)
     }
 
     /// An existing session stays, so that its commands are not applied again.
@@ -196,6 +209,7 @@ impl Ledger {
         self.sessions.get(&id)?.response.clone()
     }
 
+    /// Keeps a command's response for a retry, unless the session has closed or has admitted a later command.
     pub(crate) fn record(&mut self, id: SessionId, sequence: u64, response: Option<Bytes>) {
         if let Some(session) = self.sessions.get_mut(&id).filter(|session| session.sequence == Some(sequence))
         {
@@ -227,7 +241,7 @@ impl Ledger {
     /// The number of sessions that a checkpoint holds, closed ones included, and about how many bytes they take.
     pub(crate) fn checkpoint_size(&self) -> (usize, usize) {
         let bytes = |session: Option<&Session>| {
-            42 + session.and_then(|it| it.response.as_ref()).map_or(0, Bytes::len)
+            SESSION_BYTES + session.and_then(|it| it.response.as_ref()).map_or(0, Bytes::len)
         };
         match &self.delta {
             Some(Delta { changed, .. }) => {
@@ -252,8 +266,11 @@ impl Ledger {
         }
     }
 
-    /// For a snapshot's copy of the ledger: adds the encoded author of the state, as the response of a reserved session. Releases before
-    /// 0.1.4 reject any other addition to the header. They drop this session at the next command, because it has expired.
+    /// For a snapshot's copy of the ledger: adds the encoded `Author`, which describes the program that wrote the state, as the
+    /// response of a reserved session.
+    ///
+    /// Releases before 0.1.4 reject any other addition to the header. They drop this session at the next command, because it
+    /// has expired.
     pub(crate) fn attach_author(&mut self, author: Bytes) {
         let session = Session { timeout: 0, deadline: 0, sequence: None, response: Some(author) };
         self.sessions.insert(AUTHOR_SESSION.into(), session);
@@ -268,14 +285,14 @@ impl Ledger {
 
     /// Encodes the ledger with all sessions.
     pub(crate) fn encode(&self, out: &mut BytesMut) {
-        self.encode_head(if self.application.is_some() { REVISED } else { VERSION }, out);
+        self.encode_head(if self.application.is_some() { LAYOUT_VERSIONED } else { LAYOUT_FIRST }, out);
         Self::encode_sessions(self.sessions.iter(), out);
     }
 
     /// Encodes the ledger without the sessions that are stored elsewhere.
     pub(crate) fn encode_changes(&self, out: &mut BytesMut) {
         let Some(Delta { base, changed, .. }) = &self.delta else { return self.encode(out) };
-        self.encode_head(DELTA, out);
+        self.encode_head(LAYOUT_DELTA, out);
         out.put_u64_le(*base);
         out.put_u32_le(changed.len() as u32);
         for id in changed {
@@ -317,18 +334,18 @@ impl Ledger {
 
     pub(crate) fn decode(reader: &mut Reader) -> Result<Self, WireError> {
         let version = reader.u8()?;
-        if !(VERSION..=DELTA).contains(&version) {
+        if !(LAYOUT_FIRST..=LAYOUT_DELTA).contains(&version) {
             return Err(WireError::Field("version of the session table"));
         }
         let wall = reader.u64()?;
         let elapsed = reader.u64()?;
         let stamped = (reader.u64()?, reader.u64()?);
         let mut ledger = Self { wall, elapsed, stamped, ..Self::default() };
-        if version >= REVISED {
+        if version >= LAYOUT_VERSIONED {
             ledger.application = Some(reader.u32()?);
             ledger.between_terms = reader.u64()?;
         }
-        if version == DELTA {
+        if version == LAYOUT_DELTA {
             let base = reader.u64()?;
             let changed = reader.list(|reader| reader.u128().map(SessionId::from))?;
             ledger.delta = Some(Delta { base, changed, is_partial: true });
@@ -346,10 +363,14 @@ impl Ledger {
     }
 }
 
+/// The encoded size of a session that has no response.
+const SESSION_BYTES: usize = 42;
+
 const AUTHOR_SESSION: u128 = u128::from_be_bytes(*b"\0quorate author\0");
 
-const VERSION: u8 = 1;
+/// The first layout of an encoded ledger: the clocks and all sessions.
+const LAYOUT_FIRST: u8 = 1;
 /// Adds the application version and the time between terms.
-const REVISED: u8 = 2;
+const LAYOUT_VERSIONED: u8 = 2;
 /// Also names a stored table and the sessions that have changed since, and holds only those.
-const DELTA: u8 = 3;
+const LAYOUT_DELTA: u8 = 3;

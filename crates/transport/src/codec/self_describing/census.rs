@@ -1,4 +1,19 @@
 //! Counts the fields at each place in an encoded value, whatever the order of its maps and sets.
+//!
+//! The codec uses it to notice that a type no longer fits its stored data. It decodes a value, encodes the result again, and
+//! compares the censuses of the two encodings. [`losses`](super::losses) looks for fields that have become rarer, and
+//! [`absences`](super::absences) for fields that have become more frequent. The bytes themselves cannot be compared, because
+//! a hash map's order changes.
+//!
+//! Take `Team { users: [User { name: "Ada", age: 0 }, User { name: "Bo", age: 7 }] }`:
+//!
+//! | Term | Meaning | Example |
+//! |---|---|---|
+//! | path | a hash of the field names that lead to a struct or map, without positions and map keys | both users have that of `users` |
+//! | site | a path and a field's name | (`users`, `age`) occurs twice |
+//! | shape | a hash of the set of a struct's field names | that of {`name`, `age`} |
+//! | tag | a hash of a struct's first value, if that is a string, as the variant of a `#[serde(tag)]` enum is | that of `"Ada"` |
+//! | data | a value that is not zero, `false`, `None` or empty; under [`Schema::exact`], any value | `age` has data once |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -13,6 +28,7 @@ use super::{NEWTYPE, PREFIX};
 /// A path, which is a hash of the names that lead to a struct or map, and the name of one of its fields.
 pub(super) type Site<'a> = (u64, &'a str);
 
+/// The counts for one encoded value.
 #[derive(Default)]
 pub(super) struct Census<'a> {
     pub(super) sites: BTreeMap<Site<'a>, Tally>,
@@ -26,10 +42,12 @@ pub(super) struct Census<'a> {
     pub(super) orders: BTreeMap<u64, u64>,
 }
 
+/// The occurrences of one site.
 #[derive(Default)]
 pub(super) struct Tally {
     pub(super) count: u64,
     pub(super) with_data: u64,
+    /// How many fields, map entries and variants enclose the first occurrence.
     pub(super) depth: usize,
     /// One for each shape and tag, if possible with data.
     pub(super) samples: Vec<Sample>,
@@ -37,6 +55,7 @@ pub(super) struct Tally {
     is_overfull: bool,
 }
 
+/// One occurrence of a field. It has the positions that are needed to edit the field in a copy of the encoding.
 #[derive(Clone, Default)]
 pub(super) struct Sample {
     /// The sum of the [hashes](shape_of) of all names in its struct.
@@ -45,13 +64,15 @@ pub(super) struct Sample {
     pub(super) tag: u64,
     /// False for a key of a map, and in a struct with `flatten`.
     pub(super) is_field: bool,
+    /// The offset of the name in the encoding.
     pub(super) name_at: usize,
+    /// The offsets of the value in the encoding.
     pub(super) value: Range<usize>,
     pub(super) has_data: bool,
     pub(super) is_unit_variant: bool,
 }
 
-/// Whether zero, `false`, `None` and empty values count as data.
+/// Whether zero, `false`, `None` and empty values count as data. `IsData` also turns on the counts that only an exact schema needs.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Emptiness {
     IsData,
@@ -64,6 +85,7 @@ impl Emptiness {
     }
 }
 
+/// What one field adds to its struct's shape. A shape is a sum, so subtracting this gives the shape without the field.
 pub(super) fn shape_of(name: &str) -> u64 {
     xxh3_64(name.as_bytes())
 }
@@ -78,6 +100,7 @@ impl<'a> Census<'a> {
         Ok(counter.census)
     }
 
+    /// The sites of one path.
     pub(super) fn at(&self, path: u64) -> impl Iterator<Item = (&Site<'a>, &Tally)> {
         self.sites.range((path, "")..).take_while(move |(site, _)| site.0 == path)
     }
@@ -92,10 +115,12 @@ impl<'a> Census<'a> {
         self.sites.get(&site).map_or(0, |tally| tally.with_data)
     }
 
+    /// How many structs at `path` have this shape.
     pub(super) fn structs(&self, path: u64, shape: u64) -> u64 {
         self.shapes.get(&(path, shape)).copied().unwrap_or(0)
     }
 
+    /// How many structs at `path` have this shape and tag.
     pub(super) fn tagged_structs(&self, path: u64, shape: u64, tag: u64) -> u64 {
         self.tagged_shapes.get(&(path, shape, tag)).copied().unwrap_or(0)
     }
@@ -119,6 +144,7 @@ impl<'a> Census<'a> {
         self.names.get(name).copied().unwrap_or(0)
     }
 
+    /// How many structs are at `path`, of any shape.
     pub(super) fn all_structs(&self, path: u64) -> u64 {
         self.shapes.range((path, 0)..=(path, u64::MAX)).map(|(_, count)| count).sum()
     }
@@ -129,6 +155,7 @@ impl<'a> Census<'a> {
         missing.map(|(_, count)| count).sum()
     }
 
+    /// Counts one occurrence of a site, and keeps it as a sample unless a like one has data.
     fn add(&mut self, site: Site<'a>, depth: usize, sample: Sample) {
         let tally = self.sites.entry(site).or_insert(Tally { depth, ..Tally::default() });
         tally.count += 1;
@@ -136,6 +163,7 @@ impl<'a> Census<'a> {
             tally.with_data += 1;
             *self.names.entry(site.1).or_default() += 1;
         }
+        // So many tags are probably ordinary strings. From here on, one sample for each shape is kept.
         if tally.samples.len() == SAMPLES_MAX && !tally.is_overfull {
             tally.is_overfull = true;
             tally.samples.sort_by_key(|known| (known.shape, !known.has_data));
@@ -145,6 +173,7 @@ impl<'a> Census<'a> {
             |known: &Sample| known.shape == sample.shape && (tally.is_overfull || known.tag == sample.tag);
         match tally.samples.iter().position(is_alike) {
             Some(at) if !tally.samples[at].has_data => tally.samples[at] = sample,
+            // Allocates room for one sample, where `push` would allocate for four.
             None if tally.samples.is_empty() => tally.samples = vec![sample],
             None if tally.samples.len() < SAMPLES_MAX => tally.samples.push(sample),
             _ => {}
@@ -152,8 +181,10 @@ impl<'a> Census<'a> {
     }
 }
 
+/// Walks through an encoding, and takes its census.
 struct Counter<'a, 'b> {
     reader: Reader<'a>,
+    /// The length of the whole encoding.
     len: usize,
     depth: usize,
     left_out: &'b BTreeSet<Site<'a>>,
@@ -166,12 +197,14 @@ impl<'a> Counter<'a, '_> {
         self.len - self.reader.remaining()
     }
 
-    /// Counts the fields of the next value, if it has a path. Returns whether it holds data.
+    /// Counts the fields of the next value, and returns whether it holds data. `path` is `None` inside a site that is left
+    /// out, where nothing is counted.
     fn value(&mut self, path: Option<u64>) -> Result<bool> {
-        self.reader.token().and_then(|token| self.rest(token, path))
+        self.reader.token().and_then(|token| self.value_after(token, path))
     }
 
-    fn rest(&mut self, token: Token<'a>, path: Option<u64>) -> Result<bool> {
+    /// Like [`value`](Self::value), for a value whose first token has been read.
+    fn value_after(&mut self, token: Token<'a>, path: Option<u64>) -> Result<bool> {
         let mut has_data = false;
         match token {
             Token::Some => {
@@ -194,7 +227,7 @@ impl<'a> Counter<'a, '_> {
         Ok(has_data || self.emptiness == Emptiness::IsData)
     }
 
-    /// The keys of a map are data, unlike the names of a struct.
+    /// Counts a struct or map, and returns whether it holds data. The keys of a map are data, unlike the names of a struct.
     fn map(&mut self, path: Option<u64>) -> Result<bool> {
         let mut fields = Vec::new();
         let mut has_data = false;
@@ -223,7 +256,10 @@ impl<'a> Counter<'a, '_> {
         Ok(has_data)
     }
 
-    /// A struct with `flatten` is stored as a map, so any text may be a field's name. It is no part of a path, though.
+    /// Reads a key and its value. Returns the key if it is text, and a sample whose `tag` is the hash of this value. The caller
+    /// fills in the struct's shape and tag.
+    ///
+    /// A struct with `flatten` is stored as a map, so any text may be a field's name. A map's key is no part of a path, though.
     fn entry(&mut self, path: Option<u64>) -> Result<(Option<&'a str>, Sample)> {
         let name_at = self.offset();
         let is_field = self.reader.is_at_name();
@@ -231,7 +267,7 @@ impl<'a> Counter<'a, '_> {
         let name = if let Token::Text(name) = key {
             Some(name)
         } else {
-            self.rest(key, path)?;
+            self.value_after(key, path)?;
             None
         };
         let path = path.filter(|path| name.is_none_or(|name| !self.left_out.contains(&(*path, name))));
@@ -239,11 +275,12 @@ impl<'a> Counter<'a, '_> {
         let start = self.offset();
         let is_unit_variant = self.reader.is_at_name();
         self.depth += 1;
+        // A newtype's content keeps its path when the newtype becomes a struct.
         let inner =
             path.map(|path| if step == NEWTYPE { path } else { xxh3_64_with_seed(step.as_bytes(), path) });
         let token = self.reader.token()?;
         let tag = if let Token::Text(text) = token { xxh3_64(text.as_bytes()) } else { 0 };
-        let has_data = self.rest(token, inner)?;
+        let has_data = self.value_after(token, inner)?;
         self.depth -= 1;
         Ok((
             name,
@@ -260,4 +297,5 @@ impl<'a> Counter<'a, '_> {
     }
 }
 
+/// The most samples of one site.
 const SAMPLES_MAX: usize = 24;
