@@ -7,6 +7,8 @@
 //!   quorum read can then return an older value. Concurrent reads with the same result share one repair.
 //!
 //! A repair is an ordinary write request. The replica merges it into its own record, so a repair never undoes a newer write.
+//!
+//! In this file, `self.put(pending)` is not a write. It puts the read back, to wait for a reply or for its timer.
 
 use std::collections::BTreeMap;
 
@@ -63,6 +65,7 @@ impl Coordinator {
         } else {
             Durability::Somewhere
         };
+        // A digest of zero means that no replica has a record, so there is nothing to send.
         let needs_repair = !stale.is_empty() && merged.digest != 0;
         match repair_mode(cx, &pending, &merged.record, settled) {
             Repair::Blocking if needs_repair => return self.start_blocking_repair(cx, pending, merged),
@@ -74,7 +77,8 @@ impl Coordinator {
         self.read_done(cx, pending, &merged.record, settled);
     }
 
-    /// Acts on the result of a read that this node has started for its own maintenance.
+    /// Acts on the result of a read that this node has started for its own maintenance. Such a read is unrelated to
+    /// [`Repair::Background`].
     fn use_background_read(&mut self, cx: &mut Ctx, pending: &Pending, merged: &Merged, stale: &[NodeId]) {
         match pending.origin {
             Origin::Background(Background::Rebuild) => {
@@ -123,7 +127,7 @@ impl Coordinator {
         self.repair_met(cx, pending);
     }
 
-    /// Finishes a blocking repair once the level holds the record.
+    /// Finishes a blocking repair if as many replicas as its level needs hold the record. Otherwise the read keeps waiting.
     pub(super) fn repair_met(&mut self, cx: &mut Ctx, mut pending: Box<Pending>) {
         if !pending.round.tally.is_met() {
             return self.put(pending);
@@ -138,6 +142,8 @@ impl Coordinator {
     }
 
     /// Ends a blocking repair. The reads that wait for it finish too, or restart if it failed.
+    ///
+    /// `settled` is how many replicas are known to hold the record, or `None` if the repair failed.
     pub(super) fn leave_repair(&mut self, cx: &mut Ctx, pending: &Pending, settled: Option<Durability>) {
         let Phase::Repair { digest, .. } = pending.phase else { return };
         let id = (pending.key.clone(), digest);
@@ -180,6 +186,8 @@ impl Coordinator {
 }
 
 /// The configured mode, unless the read's guarantees need a blocking repair.
+///
+/// A session's token lists the versions that it has read and that a quorum may lack. It is full when it has no room for more.
 fn repair_mode(cx: &Ctx, pending: &Pending, record: &Record, settled: Durability) -> Repair {
     // A register is linearizable only if no later read can return an older value.
     let is_register = pending.manner == Manner::Register;
