@@ -35,6 +35,10 @@ pub(crate) enum Backend {
     Remote(Connection),
 }
 
+// A connection's state is behind locks and stays valid after a panic. The released handles have these traits.
+impl std::panic::UnwindSafe for Backend {}
+impl std::panic::RefUnwindSafe for Backend {}
+
 impl Handle {
     pub(crate) fn new(backend: Backend, keyspace: KeyspaceId, kind: Kind) -> Self {
         Self {
