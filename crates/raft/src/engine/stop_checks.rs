@@ -293,3 +293,18 @@ fn other_voters(state: &State) -> BTreeSet<NodeId> {
         .filter(|node| *node != state.node())
         .collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replaced_log_does_not_make_a_node_look_available() {
+        let until = Time::from_millis(5);
+        let old = StopChecks { is_unsettled: true, stepping_down_until: until, ..StopChecks::default() };
+        let mut new = StopChecks::default();
+        new.inherit(&old);
+        assert!(new.is_unsettled);
+        assert_eq!(new.stepping_down_until, until);
+    }
+}

@@ -182,7 +182,7 @@ impl AnyApplier {
 
     #[cfg(feature = "typed")]
     pub(crate) fn stamped_term(&self) -> crate::types::entry::Term {
-        self.state.checkpoint.ledger.stamped.0
+        self.state.checkpoint.ledger.stamp_term
     }
 
     /// Under `Schema::strict`: a nonzero hash of 24 bits that tells this program from its other versions.

@@ -24,8 +24,10 @@ pub(crate) struct Ledger {
     wall: u64,
     /// The sum of the leaders' monotonic time between the stamps of each term, in nanoseconds. Session deadlines use it.
     elapsed: u64,
-    /// The term and the leader's monotonic clock at the latest stamp.
-    pub(crate) stamped: (Term, u64),
+    /// The term of the latest stamp, or zero before the first.
+    pub(crate) stamp_term: Term,
+    /// The leader's monotonic clock at the latest stamp. Only stamps of one term can be compared.
+    stamp_monotonic: u64,
     sessions: BTreeMap<SessionId, Session>,
     /// The sessions in the order of expiry. A renewal does not update it, so it may list a session too early.
     deadlines: Deadlines,
@@ -98,7 +100,7 @@ pub(crate) struct Stamp {
 
 impl Ledger {
     pub(crate) fn is_empty(&self) -> bool {
-        self.stamped.0 == 0 && self.application.unwrap_or(0) == 0 && self.sessions.is_empty()
+        self.stamp_term == 0 && self.application.unwrap_or(0) == 0 && self.sessions.is_empty()
     }
 
     pub(crate) fn context(&self, index: Index) -> ApplyContext {
@@ -113,12 +115,13 @@ impl Ledger {
 
     /// Advances the clocks and expires sessions. Monotonic stamps of different terms cannot be compared.
     pub(crate) fn advance(&mut self, term: Term, stamp: Stamp) {
-        if self.stamped.0 == term {
-            self.elapsed = self.elapsed.saturating_add(stamp.monotonic.saturating_sub(self.stamped.1));
+        if self.stamp_term == term {
+            self.elapsed = self.elapsed.saturating_add(stamp.monotonic.saturating_sub(self.stamp_monotonic));
         } else if self.application.is_some() {
             self.between_terms = self.between_terms.saturating_add(stamp.monotonic);
         }
-        self.stamped = (term, stamp.monotonic);
+        self.stamp_term = term;
+        self.stamp_monotonic = stamp.monotonic;
         self.wall = self.wall.max(stamp.wall);
         while self.deadlines.earliest() < self.elapsed {
             // `earliest` is only a lower bound, because the session may have been renewed. `first` finds the true deadline.
@@ -304,7 +307,7 @@ impl Ledger {
 
     fn encode_head(&self, version: u8, out: &mut BytesMut) {
         out.put_u8(version);
-        for number in [self.wall, self.elapsed, self.stamped.0, self.stamped.1] {
+        for number in [self.wall, self.elapsed, self.stamp_term, self.stamp_monotonic] {
             out.put_u64_le(number);
         }
         if let Some(application) = self.application {
@@ -339,8 +342,9 @@ impl Ledger {
         }
         let wall = reader.u64()?;
         let elapsed = reader.u64()?;
-        let stamped = (reader.u64()?, reader.u64()?);
-        let mut ledger = Self { wall, elapsed, stamped, ..Self::default() };
+        let stamp_term = reader.u64()?;
+        let stamp_monotonic = reader.u64()?;
+        let mut ledger = Self { wall, elapsed, stamp_term, stamp_monotonic, ..Self::default() };
         if version >= LAYOUT_VERSIONED {
             ledger.application = Some(reader.u32()?);
             ledger.between_terms = reader.u64()?;
