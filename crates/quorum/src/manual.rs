@@ -17,6 +17,7 @@ pub mod consistency {}
 #[doc = include_str!("../docs/design.md")]
 pub mod design {}
 
+/// [metadata]: crate::manual::data_types#metadata
 /// [runbook]: crate::manual::operations
 ///
 #[cfg_attr(any(not(doctest), all(feature = "driver", feature = "redb")), doc = include_str!("../docs/operations.md"))]

@@ -84,12 +84,11 @@ impl StateTransfer {
         self.active.is_some()
     }
 
-    /// The sources that the active transfer waits for. A merge counts only if `merges`.
+    /// The sources that the active transfer waits for. A merge counts only if `merges`, and not if it follows a restore.
     pub(crate) fn unfinished_sources(&self, cx: &Ctx, merges: bool) -> Vec<NodeId> {
-        let Some(transfer) = self.active.as_ref().filter(|transfer| merges || transfer.mode != Mode::Merge)
-        else {
-            return Vec::new();
-        };
+        let counts =
+            |transfer: &&Transfer| transfer.mode != Mode::Merge || (merges && !transfer.is_after_restore);
+        let Some(transfer) = self.active.as_ref().filter(counts) else { return Vec::new() };
         let forsaken = cx.forsaken_for(cx.config.node);
         transfer.unfinished().map(|(node, _)| *node).filter(|node| !forsaken.contains(node)).collect()
     }
@@ -151,6 +150,7 @@ impl StateTransfer {
             mode,
             is_bootstrap: false,
             is_change: false,
+            is_after_restore: false,
             sources,
             spare: 0,
             local: None,
@@ -186,6 +186,7 @@ impl StateTransfer {
     /// Sends the next pull if it is due. Returns `true` when a [`Mode::Probe`] has heard from enough sources.
     pub(crate) fn wake(&mut self, cx: &mut Ctx, peers: &mut Peers) -> bool {
         self.start_merge(cx);
+        self.start_merge_after_restore(cx);
         let is_due = self.deadline().is_some_and(|deadline| deadline <= cx.now);
         if !is_due {
             return false;
@@ -283,6 +284,7 @@ impl StateTransfer {
         }
         cx.standing = caught_up(cx);
         cx.event(Event::Filled { epoch: cx.standing.transferred_epoch });
+        self.start_merge_after_restore(cx);
         cx.standing.transferred_epoch == cx.view.epoch
     }
 }

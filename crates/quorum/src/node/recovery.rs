@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use quorate_core::{BootId, Rng, StoreId, Time};
+use quorate_core::{BootId, NodeId, Rng, StoreId, Time};
 use quorate_storage::error::{ConfigError, WireError};
 use quorate_storage::internal::checksum::Location;
 use quorate_storage::internal::clock::StampClock;
@@ -32,7 +32,7 @@ use crate::types::envelope::losses::Losses;
 use crate::types::io::{
     STATE_ADDRESSES, STATE_CLOCK, STATE_DOTS, STATE_ENCODING, STATE_FEATURES, STATE_FILLING, STATE_FLOOR,
     STATE_JOINING, STATE_LOSSES, STATE_LOST, STATE_MARKS, STATE_ORDINALS, STATE_PLAN, STATE_ROSTER,
-    STATE_STANDING, STATE_VIEW, STATE_VOTES,
+    STATE_STANDING, STATE_UNMERGED, STATE_VIEW, STATE_VOTES,
 };
 use crate::types::message::{Epoch, Roster};
 use crate::types::version::Ordinals;
@@ -100,6 +100,7 @@ impl Node {
             roster,
             standing,
             losses: states.losses,
+            unmerged: states.unmerged,
             suspected: BTreeSet::new(),
             unanswered: BTreeMap::new(),
             unconfirmed: BTreeSet::new(),
@@ -138,6 +139,9 @@ impl Node {
                 node.cx.outbox.write_state(name, &[0; 4]);
             }
             node.peers.origin.write(&mut node.cx);
+            if node.cx.config.start == Start::Found {
+                node.cx.mark_peers_unmerged();
+            }
             if has_run_before || (is_incomplete && node.peers.origin != Default::default()) {
                 node.rejoin(0);
             }
@@ -206,6 +210,7 @@ struct States {
     plan: Option<(u64, Plan)>,
     votes: Votes,
     losses: Losses,
+    unmerged: Vec<NodeId>,
     addresses: Addresses,
     origin: origin::Origin,
     lost: Lost,
@@ -282,6 +287,7 @@ impl States {
                 batches: if entries.is_format_2 { reader.u64()? } else { 0 },
             })
         };
+        let nodes = |reader: &mut Reader| reader.list(|reader| reader.u64().map(NodeId::new));
         Ok(Self {
             standing: entries.read(STATE_STANDING, Standing::decode)?,
             ordinals: number(STATE_ORDINALS)?,
@@ -299,6 +305,7 @@ impl States {
             plan: entries.read(STATE_PLAN, |reader| Ok((reader.u64()?, Plan::decode(reader)?)))?,
             votes: entries.read(STATE_VOTES, Votes::decode)?.unwrap_or_default(),
             losses: entries.read(STATE_LOSSES, Losses::decode)?.unwrap_or_default(),
+            unmerged: entries.read(STATE_UNMERGED, nodes)?.unwrap_or_default(),
             addresses: entries.read(STATE_ADDRESSES, Addresses::decode)?.unwrap_or_default(),
             origin: origin::Origin::read(&recovered.states)?,
             lost: entries.read(STATE_LOST, Lost::decode)?.unwrap_or_default(),
@@ -350,7 +357,7 @@ pub(crate) fn is_caught_up(recovered: &Recovered) -> bool {
     matches!(standing, Ok(Some(Standing { is_caught_up: true, .. })))
 }
 
-const OPTIONAL: [StateName; 9] = [
+const OPTIONAL: [StateName; 10] = [
     STATE_FEATURES,
     STATE_FILLING,
     STATE_ENCODING,
@@ -360,4 +367,5 @@ const OPTIONAL: [StateName; 9] = [
     STATE_ADDRESSES,
     STATE_LOST,
     STATE_JOINING,
+    STATE_UNMERGED,
 ];

@@ -5,6 +5,7 @@ pub(crate) mod metadata;
 mod outbox;
 mod silence;
 mod time;
+mod unmerged;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -57,6 +58,8 @@ pub(crate) struct Ctx {
     pub(crate) epoch: Epoch,
     pub(crate) standing: Standing,
     pub(crate) losses: Losses,
+    /// The members that this node has [yet to merge](mod@unmerged) since its cluster was restored.
+    pub(crate) unmerged: Vec<NodeId>,
     /// The nodes that the failure detector suspects.
     pub(crate) suspected: BTreeSet<NodeId>,
     /// For each node of the view that has sent nothing since it was asked something, when it was first asked.

@@ -168,6 +168,9 @@ impl Replica {
             return cx.reply(from, call, Answer::Refused(refusal));
         }
         if has_data_type && ask == Ask::Tag {
+            if cx.has_unmerged_replica(&request.key) {
+                return cx.reply(from, call, Answer::Refused(Refusal::Restored));
+            }
             self.waiting += 1;
             let ticket = Ticket { boot: cx.boot, position: self.dot_requests.count };
             return self.answer(cx, 0, from, call, ticket.to_answer());

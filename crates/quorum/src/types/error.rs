@@ -214,4 +214,11 @@ pub enum Refusal {
     /// The record changed during the operation.
     #[error("the record changed during the operation; retry")]
     Changed,
+    /// The cluster was restored, and the replica has yet to merge the sets, maps and counters of another replica of the key. An update
+    /// could be lost until then.
+    #[error(
+        "the replica was restored from a backup, and is waiting to merge the other replicas' sets, maps and counters; retry later, \
+         and start or remove any member that is down"
+    )]
+    Restored,
 }

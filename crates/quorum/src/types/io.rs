@@ -197,6 +197,8 @@ pub(crate) const STATE_LOST: StateName = StateName(17);
 pub(crate) const STATE_JOINING: StateName = StateName(18);
 /// Present once all members were known to read record format 2.
 pub(crate) const STATE_FEATURES: StateName = StateName(19);
+/// A list of 8-byte node IDs: the members whose sets, maps and counters a restored node has yet to merge.
+pub(crate) const STATE_UNMERGED: StateName = StateName(20);
 
 /// An event for logs and metrics.
 #[derive(Clone, Debug, PartialEq, Eq)]

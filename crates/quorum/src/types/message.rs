@@ -248,7 +248,9 @@ impl Refusal {
         use Refusal::*;
         match self {
             Manner(_) | Keyspace | TooLarge | Malformed | Context | Drift | Damaged | Changed => true,
-            StaleView | OwnerBehind | StaleRoster | Filling | NotOwner | Overloaded | Behind => false,
+            StaleView | OwnerBehind | StaleRoster | Filling | NotOwner | Overloaded | Behind | Restored => {
+                false
+            }
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use quorate_quorum::Level;
 use quorate_quorum::crdt::Counter;
+use quorate_quorum::error::{Error, Outcome, Refusal, StoreError};
 use quorate_storage::backup::restore;
 
 use super::*;
@@ -79,31 +80,100 @@ async fn compact_twice(cluster: &mut Cluster) {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn an_increment_on_a_copy_that_has_missed_two_compactions_is_not_acknowledged_and_lost() {
+/// A stopped cluster on restored storage. The backups of the nodes in `old` are two compactions behind the others, which are at 35.
+async fn restored_with_old_backups(old: &[u64]) -> Cluster {
     let mut cluster = nearly_compacted().await;
     let directory = tempfile::tempdir().unwrap();
     let file = |node: u64| directory.path().join(node.to_string());
-    cluster.store(3).backup(file(3)).await.unwrap();
+    for node in old {
+        cluster.store(*node).backup(file(*node)).await.unwrap();
+    }
     compact_twice(&mut cluster).await;
-    for node in [1, 2] {
+    for node in (1..=3).filter(|node| !old.contains(node)) {
         cluster.store(node).backup(file(node)).await.unwrap();
     }
-
     for node in 1..=3 {
         cluster.stop(node).await;
         let mut disk = SimulatedStorage::new(StoreId::new(node.into()));
         restore(file(node), &mut disk).unwrap();
         cluster.disks.insert(node, disk);
     }
-    for node in 1..=3 {
+    cluster
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_increment_on_a_copy_that_has_missed_two_compactions_is_not_acknowledged_and_lost() {
+    for old in [&[3][..], &[2, 3]] {
+        let mut cluster = restored_with_old_backups(old).await;
+        for node in 1..=3 {
+            cluster.start(node, Start::Found).await;
+        }
+        cluster.ready().await;
+        views(&cluster, 3).increment("home", 100).await.unwrap();
+        converge().await;
+        assert_eq!(views(&cluster, 1).get("home").await, Ok(135));
+
+        // The end of the wait is stored too.
+        cluster.stop(1).await;
+        cluster.restart(2).await;
+        cluster.restart(3).await;
+        views(&cluster, 3).increment("home", 1000).await.unwrap();
+    }
+}
+
+/// A restored cluster that runs without node 1, which has the only new backup.
+async fn restored_without_the_newest_backup() -> Cluster {
+    let mut cluster = restored_with_old_backups(&[2, 3]).await;
+    for node in [2, 3] {
         cluster.start(node, Start::Found).await;
     }
+    sleep(5 * SECOND).await;
+    cluster.store(2).forsake(NodeId::new(1));
     cluster.ready().await;
-    views(&cluster, 3).increment("home", 100).await.unwrap_err();
+    assert_update_waits(&cluster).await;
+    cluster
+}
+
+async fn assert_update_waits(cluster: &Cluster) {
+    for level in [Level::ONE, Level::QUORUM] {
+        let error = views(cluster, 3).at(level).increment("home", 7).await.unwrap_err();
+        assert_eq!(error, StoreError::from(Error::Refused(Refusal::Restored)));
+        assert_eq!(error.outcome(), Outcome::NotDone);
+    }
+    assert_eq!(views(cluster, 3).get("home").await, Ok(16));
+    cluster.sessions(3).put("3f9a", "alice").await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn updates_wait_for_the_newest_backup_across_a_restart() {
+    let mut cluster = restored_without_the_newest_backup().await;
+    cluster.restart(2).await;
+    cluster.restart(3).await;
+    assert_update_waits(&cluster).await;
+
+    cluster.start(1, Start::Found).await;
+    cluster.ready().await;
+    views(&cluster, 3).increment("home", 100).await.unwrap();
     converge().await;
-    views(&cluster, 3).increment("home", 1000).await.unwrap();
-    assert_eq!(views(&cluster, 1).get("home").await, Ok(1035));
+    assert_eq!(views(&cluster, 1).at(Level::ALL).get("home").await, Ok(135));
+}
+
+#[tokio::test(start_paused = true)]
+async fn updates_stop_waiting_for_a_backup_when_its_node_is_removed() {
+    let cluster = restored_without_the_newest_backup().await;
+    cluster.store(2).remove_node(1).await.unwrap();
+    views(&cluster, 3).increment("home", 100).await.unwrap();
+    assert_eq!(views(&cluster, 2).get("home").await, Ok(116));
+}
+
+#[tokio::test(start_paused = true)]
+async fn updates_stop_waiting_for_a_backup_when_its_node_starts_on_empty_storage() {
+    let mut cluster = restored_without_the_newest_backup().await;
+    cluster.disks.remove(&1);
+    cluster.start(1, Start::Join).await;
+    cluster.ready().await;
+    views(&cluster, 3).increment("home", 100).await.unwrap();
+    assert_eq!(views(&cluster, 1).get("home").await, Ok(116));
 }
 
 #[tokio::test(start_paused = true)]

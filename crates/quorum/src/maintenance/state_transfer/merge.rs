@@ -1,10 +1,10 @@
-//! State transfer to a node that has caught up already: for a repair, from a forsaken member that has returned, or
-//! during a long membership change.
+//! State transfer to a node that has caught up already: for a repair, from a forsaken member that has returned,
+//! after a restore, or during a long membership change.
 //!
 //! A weak write can reach the leaving replicas after the first transfer. They hand over only recent records, so the new
 //! replicas must fetch it before it is old.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use quorate_core::{NodeId, Time};
 use quorate_storage::Key;
@@ -46,7 +46,7 @@ impl StateTransfer {
 
     /// Asks for a merge from a forsaken member.
     pub(crate) fn returned(&mut self, node: NodeId) {
-        if self.active.is_none() {
+        if self.active.as_ref().is_none_or(|transfer| transfer.is_after_restore) {
             self.merges.returned.insert(node);
         }
     }
@@ -71,11 +71,38 @@ impl StateTransfer {
         self.active = Some(Transfer { is_change, ..self.new_transfer(cx, Mode::Merge, sources) });
     }
 
+    /// Starts to merge the sets, maps and counters of the members in [`Ctx::unmerged`], unless another transfer is active.
+    pub(super) fn start_merge_after_restore(&mut self, cx: &Ctx) {
+        if cx.unmerged.is_empty() || self.active.is_some() || !cx.standing.is_caught_up {
+            return;
+        }
+        let mut start = Cursor::default();
+        start.skip_to_data_type(cx);
+        let live = cx.unmerged.iter().filter(|node| cx.view.is_member(**node) && !cx.is_suspected(**node));
+        let sources: BTreeMap<NodeId, Cursor> = live.map(|node| (*node, start.clone())).collect();
+        if !sources.is_empty() {
+            self.merges.running.clear();
+            self.active =
+                Some(Transfer { is_after_restore: true, ..self.new_transfer(cx, Mode::Merge, sources) });
+        }
+    }
+
     /// Pulls the next page, or ends the merge. One that has only silent sources left is dropped, and asked for again.
     pub(super) fn continue_merge(&mut self, cx: &mut Ctx, peers: &mut Peers, silent: Option<NodeId>) {
         let Some(transfer) = &mut self.active else { return };
+        if transfer.is_after_restore {
+            // A transfer continues only when all that it has received is durable.
+            for (node, _) in transfer.sources.iter().filter(|(_, cursor)| cursor.is_done()) {
+                cx.mark_merged(*node);
+            }
+        }
         if transfer.unfinished().any(|(_, cursor)| cursor.silences < SILENCES_MAX) {
             return transfer.pull(cx, peers, silent);
+        }
+        // It has skipped the other keyspaces, so it completes neither a repair nor the return of a forsaken member.
+        if transfer.is_after_restore {
+            self.active = None;
+            return;
         }
         // A merge that is dropped decides nothing.
         if transfer.unfinished().next().is_none() && !transfer.resolve_set_aside(cx, peers, &mut self.lost) {

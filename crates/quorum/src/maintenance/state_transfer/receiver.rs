@@ -24,6 +24,8 @@ pub(super) struct Transfer {
     pub(super) is_bootstrap: bool,
     /// It is only for the keys that the change in progress moves to this node.
     pub(super) is_change: bool,
+    /// It is the merge after a restore, which is only for sets, maps and counters.
+    pub(super) is_after_restore: bool,
     pub(super) sources: BTreeMap<NodeId, Cursor>,
     /// How many silent sources may be skipped.
     pub(super) spare: usize,
@@ -58,6 +60,13 @@ pub(super) struct Cursor {
 impl Cursor {
     pub(super) fn is_done(&self) -> bool {
         self.is_at_end && self.lacking.is_empty()
+    }
+
+    /// Moves past the keyspaces that have no data type.
+    pub(super) fn skip_to_data_type(&mut self, cx: &Ctx) {
+        let rest = cx.config.keyspaces.values().skip(self.keyspace);
+        self.keyspace += rest.take_while(|keyspace| keyspace.data_type().is_none()).count();
+        self.is_at_end = self.keyspace >= cx.config.keyspaces.len();
     }
 
     /// The first key of the next page.
@@ -218,6 +227,9 @@ impl Transfer {
             return;
         }
         cursor.advance(cx, next);
+        if self.is_after_restore {
+            cursor.skip_to_data_type(cx);
+        }
         let sizes = records.iter().map(|(key, record)| key.len() + record.len());
         self.pull_at =
             cx.throttle(sizes.chain(digests.iter().map(|(key, _)| key.len() + size_of::<u128>())).sum());

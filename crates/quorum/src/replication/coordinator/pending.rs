@@ -267,7 +267,12 @@ impl Pending {
             // The acknowledgements of this round are not those of the proposal.
             return Error::Indeterminate { acked: 0, needed: short.needed };
         }
+        let is_restored = |entry: &Entry| entry.state == State::Refused(Refusal::Restored);
         match (&self.phase, refusal) {
+            // The replica that the others wait for may be silent.
+            (Phase::Tag, _) if self.round.entries.iter().any(is_restored) => {
+                Error::Refused(Refusal::Restored)
+            }
             (Phase::Read { is_behind: true, .. }, _) => Error::Behind,
             (Phase::Pause { .. }, Some(refusal)) if !self.maybe_written => Error::Refused(refusal),
             (Phase::Waiting | Phase::Pause { .. }, _) if self.maybe_written => indeterminate,

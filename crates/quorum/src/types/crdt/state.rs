@@ -10,7 +10,8 @@
 //!
 //! An update below the floor is lost. So the floor stays one generation behind, and a copy that has missed one compaction can
 //! still be written and merged. Such a copy may come from a backup, or from a node that was removed while it was away.
-//! A replica does not acknowledge the write of a copy that has missed two.
+//! A replica does not acknowledge the write of a copy that has missed two, and the replicas of a restored cluster merge each
+//! other's records before they apply an update.
 
 use std::collections::{BTreeMap, BTreeSet};
 

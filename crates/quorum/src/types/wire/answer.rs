@@ -87,6 +87,7 @@ pub(crate) fn put_refusal(refusal: Refusal, out: &mut BytesMut) {
         Refusal::Context => (13, 0),
         Refusal::Changed => (14, 0),
         Refusal::Behind => (15, 0),
+        Refusal::Restored => (16, 0),
     };
     out.put_u8(reason);
     out.put_u8(manner);
@@ -112,6 +113,7 @@ pub(crate) fn decode_refusal(reason: u8, manner: u8) -> Result<Refusal, WireErro
         13 => Refusal::Context,
         14 => Refusal::Changed,
         15 => Refusal::Behind,
+        16 => Refusal::Restored,
         _ => return Err(WireError::Field("refusal")),
     })
 }

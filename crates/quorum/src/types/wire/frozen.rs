@@ -63,6 +63,7 @@ fn refusals_are_frozen() {
             (refused(Refusal::Context), "0d 00"),
             (refused(Refusal::Changed), "0e 00"),
             (refused(Refusal::Behind), "0f 00"),
+            (refused(Refusal::Restored), "10 00"),
         ],
     );
 }
