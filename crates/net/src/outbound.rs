@@ -251,7 +251,7 @@ impl Route {
             let peer = self.node;
             tracing::warn!(
                 %local, %peer, class = ?self.class, address = self.peer.address(), %error,
-                "handshake rejected; retrying after refused_retry"
+                "handshake rejected: {why}; retrying after `refused_retry`"
             );
         }
         if *refused != Some(why) && main {

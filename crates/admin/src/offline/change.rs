@@ -403,7 +403,7 @@ fn failed(error: RecoveryError) -> Problem {
     }
 }
 
-const MOVE_AWAY: &str = "move the old log and database away, or restore into a new directory";
+const MOVE_AWAY: &str = "move the node's whole directory away, or restore into a new directory";
 const STOP_OTHERS: &str = "Stop all other members first.";
 const SHARDED_RECOVERY: &str = "This is the metadata of quorate-sharded. Run `rejoin` with this last entry on each other node that has its \
     disk, and start those first. Each range without a majority is then recovered from its last copy.";

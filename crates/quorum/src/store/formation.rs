@@ -243,14 +243,14 @@ fn describe(obstacle: Obstacle, Seed { size, .. }: &Seed) -> String {
         Obstacle::Unresolved(cause) => format!("a seed does not resolve: {cause}"),
         Obstacle::Unreachable(address, cause) => {
             format!(
-                "{address} has not answered and may hold data; start it, or remove it from the seed ({cause})"
+                "{address} has not answered and may hold data ({cause}); correct that, and remove it from the seed only if its process is gone"
             )
         }
         Obstacle::ClusterMissing(node) => format!(
             "node {node} has seen a cluster whose members do not answer; start them or restore their backups, or to \
              start over, stop all processes and empty all storage"
         ),
-        Obstacle::BootstrapOff => "no process has a cluster to join, and `may_bootstrap` is off".to_owned(),
+        Obstacle::BootstrapOff => "no process has a cluster to join, and `may_bootstrap` is off; check the seed, or restore a backup".to_owned(),
         Obstacle::NotListed => {
             "the seed does not list this process yet; publish processes before they are ready".to_owned()
         }

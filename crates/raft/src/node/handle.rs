@@ -119,7 +119,9 @@ impl Handle for AnyNode {
             Availability::LeaderUnreachable => {
                 "the leader does not answer this node in time; check the connections between them"
             }
-            Availability::NoLeader => "no leader is known; check that a majority is reachable",
+            Availability::NoLeader => {
+                "no leader is known; check that a majority is reachable and has this node's secret"
+            }
             Availability::CatchingUp => return Err(catching_up(&status)),
             Availability::NotMember => "this node is not a member; add it with a membership change",
         }))

@@ -13,7 +13,9 @@ pub enum Doubt {
     #[error("a seed does not resolve: {0}")]
     Unresolved(String),
     /// A listed address has not answered, and may belong to an existing cluster.
-    #[error("{address} has not answered and may hold data; start it, or remove it from the seed ({cause})")]
+    #[error(
+        "{address} has not answered and may hold data ({cause}); correct that, and remove it from the seed only if its process is gone"
+    )]
     #[non_exhaustive]
     Unreachable {
         /// The address.
@@ -49,7 +51,9 @@ pub enum Doubt {
     #[error("node {0} is not ready to form the cluster with the same processes; see its log if this lasts")]
     OtherView(NodeId),
     /// [`may_bootstrap`](super::Seed::may_bootstrap) is off.
-    #[error("no process has a cluster to join, and `may_bootstrap` is off")]
+    #[error(
+        "no process has a cluster to join, and `may_bootstrap` is off; check the seed, or restore a backup"
+    )]
     BootstrapOff,
     /// The named node has a cluster's log, and this node is not a member yet.
     #[error(
@@ -71,6 +75,8 @@ pub enum Doubt {
     )]
     ForeignCluster(NodeId),
     /// The process at this address answers, but does not run this group.
-    #[error("the process at {0} answers, but has not started this service or group")]
+    #[error(
+        "the process at {0} answers, but has not started this service or group; if it has finished starting, check the name"
+    )]
     NotStarted(String),
 }
