@@ -77,7 +77,7 @@ use self::consensus::replication::{self, Chunk};
 use self::consensus::{Consensus, Hooks, State};
 use self::parts::Parts;
 use self::sleep::Wake;
-use self::status::Availability;
+use self::status::{Availability, Awaited};
 use self::tasks::{Completion, Task};
 use crate::storage::streams::IN_DATABASE;
 use crate::types::entry::EntryId;
@@ -147,6 +147,7 @@ impl Engine {
         let state = &self.state;
         let log = &self.state.log;
         let committed = log.committed_configuration();
+        let availability = self.availability();
         Status {
             node: state.node(),
             term: state.term(),
@@ -167,7 +168,8 @@ impl Engine {
             has_damaged_log: self.parts.repairs.has_damaged_log(),
             is_disputed: self.is_disputed() || self.parts.verification.is_unmatched(state),
             fault_tolerance: self.parts.member_list.fault_tolerance(),
-            availability: self.availability(),
+            availability,
+            awaited: (availability == Availability::CatchingUp).then(|| self.awaited()),
         }
     }
 
@@ -198,6 +200,24 @@ impl Engine {
     pub(crate) fn lineage(&self) -> Vec<Instance> {
         let predecessors = &self.state.configuration().predecessors;
         predecessors.iter().copied().chain(self.state.identity().instance).collect()
+    }
+
+    /// A node needs the log before anything else, so that cause comes first.
+    fn awaited(&self) -> Awaited {
+        let Self { state, consensus, parts } = self;
+        if consensus.snapshots.download_progress().is_some() {
+            Awaited::Snapshot
+        } else if parts.readiness.is_catching_up(state, None) {
+            Awaited::Entries
+        } else if parts.versions.is_trial_pending() {
+            Awaited::Trial
+        } else if readiness::awaits_vote(state) {
+            Awaited::Vote
+        } else if parts.verification.is_starting() {
+            Awaited::Comparison
+        } else {
+            Awaited::Entries
+        }
     }
 
     fn availability(&self) -> Availability {

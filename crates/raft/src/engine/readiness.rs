@@ -186,7 +186,7 @@ impl Readiness {
             || versions.is_replaying()
             || self.unapplied.is_some_and(|(_, since)| is_overdue(since))
             // Until it has its vote back, the cluster may not survive the next restart.
-            || (state.config.promote_replaced_disks && state.configuration().is_replaced(state.node(), state.store()));
+            || awaits_vote(state);
         if self.is_removed(state) {
             Availability::NotMember
         } else if self.has_stalled_disk(state) {
@@ -252,4 +252,9 @@ impl Readiness {
         }
         self.is_far_behind(state, download, state.config.read_timeout).then_some(ReadError::CatchingUp)
     }
+}
+
+/// Whether this node is on a new disk, and the leader will give it back its vote.
+pub(super) fn awaits_vote(state: &State) -> bool {
+    state.config.promote_replaced_disks && state.configuration().is_replaced(state.node(), state.store())
 }

@@ -52,6 +52,21 @@ pub struct Status {
     pub is_disputed: bool,
     /// On a leader: how many more voters can fail. One that is silent, behind, stalled or damaged counts as failed.
     pub fault_tolerance: Option<usize>,
+    /// What the node waits for, if it is [`Availability::CatchingUp`].
+    pub(crate) awaited: Option<Awaited>,
+}
+
+/// The causes of [`Availability::CatchingUp`]. A health check names the one that applies.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Awaited {
+    Entries,
+    Snapshot,
+    /// The trial of this program's migration.
+    Trial,
+    /// The first comparison of this node's state with the other replicas.
+    Comparison,
+    /// The vote that this node had on its former disk.
+    Vote,
 }
 
 /// Whether a node can answer proposals and linearizable reads, as far as it knows.

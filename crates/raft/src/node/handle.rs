@@ -6,7 +6,7 @@ use quorate_driver::Handle;
 use quorate_driver::handle::{Events, Replicated, Stop, Unhealthy, UnsafeToStop, Watch};
 
 use super::{AnyNode, Node};
-use crate::engine::status::Availability;
+use crate::engine::status::{Availability, Awaited};
 use crate::engine::{AdminRequest, Event, Status};
 use crate::types::error::AdminError;
 use crate::types::state_machine::StateMachine;
@@ -150,6 +150,9 @@ impl Replicated for AnyNode {
 /// Describes [`Availability::CatchingUp`] as precisely as the status allows.
 fn catching_up(status: &Status) -> Unhealthy {
     let Status { applied, commit, .. } = *status;
+    if status.awaited == Some(Awaited::Snapshot) {
+        return Unhealthy::new("this node is catching up: it is receiving a snapshot");
+    }
     if status.last.index == 0 {
         return Unhealthy::new("this node is catching up with the log, and has not received any entry yet");
     }
@@ -158,8 +161,13 @@ fn catching_up(status: &Status) -> Unhealthy {
             "this node is catching up with the log: it has applied {applied} of {commit} committed entries"
         ));
     }
+    let awaited = match status.awaited {
+        Some(Awaited::Trial) => "the trial of its migration",
+        Some(Awaited::Comparison) => "the comparison of its state with the other replicas",
+        Some(Awaited::Vote) => "the leader to give its new disk a vote",
+        Some(Awaited::Entries | Awaited::Snapshot) | None => "the leader's later entries",
+    };
     Unhealthy::new(format!(
-        "this node is catching up: it has applied the log up to entry {applied}, and waits for later entries, for the trial \
-         of its migration, for a comparison of its state or for its vote on a new disk"
+        "this node is catching up: it has applied the log up to entry {applied}, and waits for {awaited}"
     ))
 }

@@ -129,6 +129,11 @@ async fn a_slow_digest_gets_its_verdict_and_holds_up_no_other_node() {
         pass(15).await;
         let statuses = [&other, &slow].map(|node| node.status().availability);
         assert_eq!(statuses, [Availability::Ready, Availability::CatchingUp]);
+        let problem = quorate_raft::Handle::health(&slow).unwrap_err().to_string();
+        assert!(
+            problem.ends_with("waits for the comparison of its state with the other replicas"),
+            "{problem}"
+        );
         // Now only the slow voter can complete a quorum against a wrong one.
         let mut last = other.clone();
         if start == 0 {
