@@ -1,5 +1,5 @@
-//! The key-value store on redb, as three processes on loopback with synced logs, beside etcd and hiqlite. The leaderless
-//! store is measured here too, beside the first two.
+//! The key-value store on redb, as three processes on loopback with synced logs, beside etcd, d-engine and hiqlite.
+//! The leaderless store is measured here too, beside the key-value store and etcd.
 //!
 //! | Filter | Measures |
 //! |---|---|
@@ -17,10 +17,9 @@
 //! | `kv/failover` | delivery times, server memory, lost leases, and missed or repeated events, as 500 clients with 100 watches and a lease each go through three leader kills; needs Linux, and runs only if the filter names it |
 //! | `kv/scale` | one member's operations and memory at 1 and 10 million keys; runs only if the filter names it |
 //!
-//! `QUORATE_ETCD` names etcd 3.5, as `env $(.ci/servers forky)` sets it. `QUORATE_HIQLITE` names the program in
-//! `benches/hiqlite`; without it, those rows are skipped. `MILLIS_PER_TURN` defaults to 10,000, and
-//! to 15,000 for `kv/node`. Our members and
-//! both stores' clients use mimalloc, or with `--no-default-features` the system's allocator.
+//! `QUORATE_ETCD` names etcd 3.5, as `env $(.ci/servers forky)` sets it. `QUORATE_D_ENGINE` and `QUORATE_HIQLITE` name the programs in
+//! `benches/d-engine` and `benches/hiqlite`; without them, those rows are skipped. `MILLIS_PER_TURN` defaults to 10,000, and
+//! to 15,000 for `kv/node`. Our members and the clients of ours and etcd use mimalloc, or with `--no-default-features` the system's allocator.
 //!
 //! `quorum` takes `TURNS` (5, at least 1), `MILLIS_PER_TURN` (2,000) and `ETCD_ATTEMPT_MILLIS`, which also limits an attempt of a leaderless
 //! put. It needs `sh`.
@@ -33,11 +32,11 @@
 mod etcd;
 mod etcd_calls;
 mod failover;
-mod hiqlite;
 mod integrity;
 mod load;
 mod node;
 mod ours;
+mod peer_program;
 mod quorum;
 mod scale;
 
@@ -47,9 +46,9 @@ use quorate_kv::Kv;
 use tokio::runtime::{Builder, Runtime};
 
 use self::etcd::Etcd;
-use self::hiqlite::Hiqlite;
 use self::load::{CLIENTS, Client, Operation, delivery, fill, throughput};
 use self::ours::{KvProcesses, Storage};
+use self::peer_program::{D_ENGINE, HIQLITE, PeerCluster};
 
 #[cfg(feature = "mimalloc")]
 #[global_allocator]
@@ -78,7 +77,9 @@ fn compare(runtime: &Runtime) {
     if !names.into_iter().any(selected) {
         return;
     }
-    let (etcd_name, hiqlite) = (&Etcd::name(), Hiqlite::start());
+    let etcd_name = &Etcd::name();
+    let d_engine = PeerCluster::start(D_ENGINE);
+    let hiqlite = PeerCluster::start(HIQLITE);
     let (cluster, etcd) = runtime.block_on(async { (KvProcesses::start(), Etcd::start().await) });
     let (ours, peers) =
         runtime.block_on(async { (vec![cluster.connect(); CLIENTS], etcd.clients(CLIENTS).await) });
@@ -87,24 +88,31 @@ fn compare(runtime: &Runtime) {
     for (name, operation) in
         names.into_iter().zip([Operation::Put, Operation::Get]).filter(|(name, _)| selected(name))
     {
-        let [ours, batched, etcd, embedded] = medians(
+        let rate_of =
+            |peer: &Option<PeerCluster>| peer.as_ref().map_or(0.0, |peer| peer.throughput(operation));
+        let [ours, batched, etcd, d_engine_rate, hiqlite_rate] = medians(
             5,
             [
                 &mut || runtime.block_on(throughput(&ours, operation)),
                 &mut || runtime.block_on(throughput(&batching, operation)),
                 &mut || runtime.block_on(throughput(&peers, operation)),
-                &mut || hiqlite.as_ref().map_or(0.0, |hiqlite| hiqlite.throughput(operation)),
+                &mut || rate_of(&d_engine),
+                &mut || rate_of(&hiqlite),
             ],
         );
         let row =
             |peer, peer_name| Row { name, ours, peer, peer_name, unit: "ops/s", better: Better::Higher };
         println!("{}", row(etcd, etcd_name));
         println!("{}", Row { name: &format!("{name}/batching"), ours: batched, ..row(etcd, etcd_name) });
-        match hiqlite {
-            Some(_) => println!("{}", row(embedded, hiqlite::NAME)),
-            None => println!("skipped: {name} beside hiqlite: QUORATE_HIQLITE is not set"),
+        for (peer, cluster, rate) in [(D_ENGINE, &d_engine, d_engine_rate), (HIQLITE, &hiqlite, hiqlite_rate)]
+        {
+            match cluster {
+                Some(_) => println!("{}", row(rate, peer.name)),
+                None => println!("skipped: {name} beside {}: {} is not set", peer.name, peer.variable),
+            }
         }
     }
+    drop(d_engine);
     drop(hiqlite);
     if selected(names[2]) {
         let ours =

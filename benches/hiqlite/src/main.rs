@@ -7,29 +7,25 @@
 //!
 //! `ADDRESSES` has three for Raft and three for clients, separated by commas.
 
-use std::error::Error;
+#[path = "../../peer_load.rs"]
+mod peer_load;
+
 use std::time::Duration;
 
 use hiqlite::{Client, LogSync, Node, NodeConfig, Param};
-use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
 
-fn main() -> Result<(), Box<dyn Error>> {
-    let arguments = Vec::from_iter(std::env::args().skip(1));
-    let [addresses, role, numbers @ ..] = &arguments[..] else { return Err("too few arguments".into()) };
-    let addresses = Vec::from_iter(addresses.split(',').map(str::to_owned));
-    let (raft, api) = addresses.split_at(3);
-    match numbers.iter().map(|number| number.parse()).collect::<Result<Vec<u64>, _>>()?[..] {
-        [id] => tokio::runtime::Runtime::new()?.block_on(node(id, raft, api)),
-        [clients, keys, millis] => {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-            runtime.block_on(load(api, role, clients, keys, Duration::from_millis(millis)))
-        }
-        _ => Err("wrong number of arguments".into()),
+use self::peer_load::{Command, Error, Load, Operation, Role, Store};
+
+fn main() -> Result<(), Error> {
+    let command = Command::from_arguments()?;
+    let (raft, api) = command.addresses.split_at(3);
+    match command.role {
+        Role::Node(id) => tokio::runtime::Runtime::new()?.block_on(node(id, raft, api)),
+        Role::Clients(load) => peer_load::client_runtime()?.block_on(clients(load, api)),
     }
 }
 
-async fn node(id: u64, raft: &[String], api: &[String]) -> Result<(), Box<dyn Error>> {
+async fn node(id: u64, raft: &[String], api: &[String]) -> Result<(), Error> {
     let node = |((id, raft), api): ((u64, &String), &String)| Node {
         id,
         addr_raft: raft.clone(),
@@ -51,60 +47,28 @@ async fn node(id: u64, raft: &[String], api: &[String]) -> Result<(), Box<dyn Er
     std::future::pending().await
 }
 
-async fn load(
-    api: &[String],
-    role: &str,
-    clients: u64,
-    keys: u64,
-    time: Duration,
-) -> Result<(), Box<dyn Error>> {
-    let (is_fill, is_get) = (role == "Fill", role == "Get");
-    if is_fill {
+async fn clients(load: Load, api: &[String]) -> Result<(), Error> {
+    if load.operation == Operation::Fill {
         // The other two nodes join the first one.
-        sleep(Duration::from_secs(10)).await;
+        tokio::time::sleep(Duration::from_secs(10)).await;
     }
     let client = Client::remote(api.to_vec(), false, false, SECRET.to_owned(), false, None).await?;
     client.execute("CREATE TABLE IF NOT EXISTS kv (key INTEGER PRIMARY KEY, value BLOB)", Vec::new()).await?;
-    let start = Instant::now();
-    let tasks = (0..clients).map(|first| {
-        let client = client.clone();
-        async move {
-            let mut count = 0;
-            for number in (first..).step_by(clients as usize) {
-                if if is_fill { number >= keys } else { start.elapsed() >= time } {
-                    break;
-                }
-                // A prime, so that the keys are scattered and each one is reached.
-                let key = Param::from((number * 7919 % keys) as i64);
-                if is_get {
-                    let rows =
-                        client.query_consistent("SELECT value FROM kv WHERE key = $1", vec![key]).await?;
-                    assert_eq!(rows.len(), 1);
-                } else {
-                    let value = Param::from(random_value(number));
-                    client.execute("REPLACE INTO kv VALUES ($1, $2)", vec![key, value]).await?;
-                }
-                count += 1;
-            }
-            Ok::<u32, hiqlite::Error>(count)
-        }
-    });
-    let count = JoinSet::from_iter(tasks).join_all().await.into_iter().sum::<Result<u32, _>>()?;
-    println!("{}", f64::from(count) / start.elapsed().as_secs_f64());
-    Ok(())
+    load.run(client).await
 }
 
-/// 256 bytes from a xorshift generator.
-fn random_value(seed: u64) -> Vec<u8> {
-    let next = |state: &u64| {
-        let state = state ^ state << 13;
-        let state = state ^ state >> 7;
-        Some(state ^ state << 17)
-    };
-    std::iter::successors(Some(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1), next)
-        .take(32)
-        .flat_map(u64::to_le_bytes)
-        .collect()
+impl Store for Client {
+    async fn write(&self, key: u64, value: Vec<u8>) -> Result<(), Error> {
+        let row = vec![Param::from(key as i64), Param::from(value)];
+        self.execute("REPLACE INTO kv VALUES ($1, $2)", row).await?;
+        Ok(())
+    }
+
+    async fn contains(&self, key: u64) -> Result<bool, Error> {
+        let key = Param::from(key as i64);
+        let rows = self.query_consistent("SELECT value FROM kv WHERE key = $1", vec![key]).await?;
+        Ok(rows.len() == 1)
+    }
 }
 
 const SECRET: &str = "the secret of a benchmark";
