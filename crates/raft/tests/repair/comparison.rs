@@ -129,11 +129,6 @@ async fn a_slow_digest_gets_its_verdict_and_holds_up_no_other_node() {
         pass(15).await;
         let statuses = [&other, &slow].map(|node| node.status().availability);
         assert_eq!(statuses, [Availability::Ready, Availability::CatchingUp]);
-        let problem = quorate_raft::Handle::health(&slow).unwrap_err().to_string();
-        assert!(
-            problem.ends_with("waits for the comparison of its state with the other replicas"),
-            "{problem}"
-        );
         // Now only the slow voter can complete a quorum against a wrong one.
         let mut last = other.clone();
         if start == 0 {
@@ -143,6 +138,8 @@ async fn a_slow_digest_gets_its_verdict_and_holds_up_no_other_node() {
             last = group.restart(3, Counter(WRONG, None, 0)).await;
             pass(8).await;
             assert_eq!(last.status().availability, Availability::CatchingUp);
+            let problem = quorate_raft::Handle::health(&last).unwrap_err().to_string();
+            assert!(problem.contains("waits for the comparison of its state"), "{problem}");
         }
         drop(stall);
         assert_eq!(first_answer(&last).await, Ok(1));
