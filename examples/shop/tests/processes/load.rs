@@ -53,14 +53,18 @@ impl Load {
     }
 }
 
+/// Takes a node out of service after two failed probes in a row, as the manual asks: a change of leader can fail one probe on each node.
 async fn probe(state: Arc<Mutex<State>>, address: SocketAddr) {
     let client = client();
+    let mut has_failed_before = false;
     loop {
-        if request(&client, address, "GET", "/ready", "").await.is_ok() {
+        let has_failed = request(&client, address, "GET", "/ready", "").await.is_err();
+        if !has_failed {
             state.lock().unwrap().ready.insert(address);
-        } else {
+        } else if has_failed_before {
             state.lock().unwrap().ready.remove(&address);
         }
+        has_failed_before = has_failed;
         sleep(POLL_INTERVAL).await;
     }
 }
