@@ -182,6 +182,8 @@ impl HintedHandoff {
         let Some(replay) = self.replays.get_mut(&number) else { return };
         let delivered = match answer {
             Answer::Done => Delivery::Done,
+            // The replica has merged the hint of a set, map or counter whose generation it had compacted. A repeat can add nothing.
+            Answer::Refused(Refusal::Changed) => Delivery::Done,
             Answer::Refused(refusal) if refusal.is_final() => Delivery::Refused,
             _ => Delivery::Unanswered,
         };

@@ -35,6 +35,12 @@ fn a_late_page_revives_no_deleted_value() {
     Seeds::exactly(4201..4202, REPLAY).check(|run| simulate(run, MODES));
 }
 
+/// A hint of a map waits while the replicas compact that map twice.
+#[test]
+fn a_hint_of_a_compacted_generation_leaves_its_queue() {
+    Seeds::exactly(940_500..940_501, REPLAY).check(|run| simulate(run, DATA_TYPES));
+}
+
 #[test]
 #[cfg_attr(debug_assertions, ignore = "simulation")]
 fn a_store_keeps_its_invariants_under_faults() {
