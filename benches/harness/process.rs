@@ -1,8 +1,10 @@
 //! Child processes.
 
+use std::collections::BTreeSet;
 use std::env;
 use std::net::{SocketAddr, TcpListener};
 use std::process::{Child, Command, Stdio};
+use std::sync::Mutex;
 use std::time::Duration;
 
 /// A child process, which is killed when this is dropped.
@@ -30,10 +32,20 @@ impl Drop for Process {
     }
 }
 
-/// Distinct loopback addresses that were free a moment ago.
+/// Loopback addresses that were free a moment ago. No address is returned twice, because the child that got it first may not
+/// have bound it yet.
 pub fn free_addresses<const N: usize>() -> [SocketAddr; N] {
-    let listeners = [(); N].map(|()| TcpListener::bind("127.0.0.1:0").expect("a free port"));
-    listeners.map(|listener| listener.local_addr().expect("it is bound"))
+    static RETURNED: Mutex<BTreeSet<SocketAddr>> = Mutex::new(BTreeSet::new());
+    let mut returned = RETURNED.lock().expect("no holder panics");
+    std::array::from_fn(|_| {
+        loop {
+            let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+            let address = listener.local_addr().expect("it is bound");
+            if returned.insert(address) {
+                return address;
+            }
+        }
+    })
 }
 
 /// The first of `servers` that says that it leads. Panics if none does within 30 s.
