@@ -5,7 +5,7 @@
 //! | The replica | Remedy |
 //! |---|---|
 //! | was down for a short time | hinted handoff and read repair, in [`replication`](crate::replication) |
-//! | lacks any write, even of a key that nobody reads | [`anti_entropy`] (Dynamo, section 4.7) |
+//! | lacks any write, even of a key that is never read | [`anti_entropy`] (Dynamo, section 4.7) |
 //! | is new, or has lost its disk | [`state_transfer`] (section 4.9) |
 //! | has a corrupt record | [`record_repair`] |
 //!

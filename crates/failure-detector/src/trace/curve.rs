@@ -126,7 +126,7 @@ fn y_of(rate: f64) -> f64 {
     TOP + PLOT * (1.0 - libm::log10(rate / RATE_MIN) / f64::from(RATE_DECADES))
 }
 
-/// The default detector's line is thick. The others are told apart by dashes as well as by colour.
+/// The default detector's line is thick. The other lines differ in their dashes as well as in their colour.
 fn stroke(method: Method) -> &'static str {
     match method {
         Method::Adaptive => "stroke=\"#000\" stroke-width=\"2.5\"",

@@ -128,7 +128,8 @@ async fn a_write_that_a_slow_clock_makes_lose_is_not_acknowledged() {
 #[tokio::test(start_paused = true)]
 async fn a_write_through_a_slow_clock_may_lose_to_a_concurrent_one() {
     let cluster = with_a_slow_clock().await;
-    let (right, slow) = (cluster.sessions(1), cluster.sessions(3).at(Level::ALL));
+    let right = cluster.sessions(1);
+    let slow = cluster.sessions(3).at(Level::ALL);
     right.put("first", "value").await.unwrap();
     slow.put("second", "value").await.unwrap();
     sleep(SECOND).await;

@@ -1,4 +1,4 @@
-//! The errors of a storage, and how corruption is told from other failures.
+//! The errors of a storage, and how to distinguish corruption from other failures.
 
 use std::fmt;
 

@@ -56,7 +56,7 @@ impl Breaker {
             }
             return None;
         }
-        // There is no `retry_after`, because nobody knows when a probe will end.
+        // There is no `retry_after`, because the time at which a probe ends is unknown.
         Some(Err(Rejected::new(RejectedBy::BreakerProbing, None)))
     }
 

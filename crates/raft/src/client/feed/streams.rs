@@ -205,7 +205,7 @@ impl Stream {
                     Err(_) if is_old_server => {}
                     Err(error) => state.fail(error.clone()),
                 }
-                // A queue leaves its stream when it is full, or has failed for good.
+                // A queue leaves its stream when it is full, or has failed permanently.
                 state.stream.is_some().then_some((state.cursor, bytes))
             });
             if let Some((cursor, bytes)) = delivery {
