@@ -144,14 +144,24 @@ async fn no_request_fails_while_backends_restart_fail_fast_and_freeze() {
     join_all(POLICIES.map(disturb_backends)).await;
 }
 
+/// The requests that a gateway has open to all its backends.
+async fn requests_in_flight(admin: SocketAddr) -> u64 {
+    let metrics = send(admin, Request::get("/metrics"), "").await.into_body();
+    let series = metrics.lines().filter(|line| line.starts_with("gateway_backend_in_flight"));
+    series.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap()).sum()
+}
+
 async fn disturb_backends(policy: &str) {
     let ports = [(); 3].map(|()| Port::reserve());
     let (addresses, mut backends) = (ports.each_ref().map(|port| port.address), Vec::new());
     for address in addresses {
         backends.push(Process::users(address).await);
     }
+    // Only one backend may be ejected. So while two fail, round robin sends half of the requests to a failing one, which
+    // is more than the default retry budget pays for.
     let keys = format!(
-        "policy = '{policy}'\ntimeout = '1s'\nhealth_path = '/health'\nchecks = {{ every = '200ms' }}"
+        "policy = '{policy}'\ntimeout = '1s'\nretry_budget = {{ percent = 100 }}\n\
+         health_path = '/health'\nchecks = {{ every = '200ms' }}"
     );
     let (mut gateway, admin) = Process::gateway(&addresses, "", &keys).await;
     let mut log = BufReader::new(gateway.child.stderr.take().unwrap()).lines();
@@ -176,10 +186,18 @@ async fn disturb_backends(policy: &str) {
         })
         .await;
     };
+    // A request that outlived its round could meet each backend while that backend fails, and would rightly fail. So a
+    // round begins when the requests of the last round have ended. That is sooner than any check notices a recovery.
+    let begin_round = async || {
+        signal(&wrk, "STOP").await;
+        until(async || requests_in_flight(admin).await == 0).await;
+        signal(&wrk, "CONT").await;
+    };
     serve_more().await;
 
-    // Each backend is the only survivor once. The others are killed as soon as it is back, before any check notices.
+    // Each backend is the only survivor once. The others are killed as soon as it is back.
     for survivor in 0..3 {
+        begin_round().await;
         for (_, backend) in backends.iter_mut().enumerate().filter(|(index, _)| *index != survivor) {
             backend.child.kill().await.unwrap();
         }
@@ -193,6 +211,7 @@ async fn disturb_backends(policy: &str) {
 
     // Each backend is the only one that works once. The others pass their checks, and fail each request at once.
     for survivor in 0..3 {
+        begin_round().await;
         let mut failing = Vec::new();
         for (index, status) in (0..3).filter(|index| *index != survivor).zip([500, 503]) {
             backends[index].child.kill().await.unwrap();
@@ -211,6 +230,7 @@ async fn disturb_backends(policy: &str) {
 
     // Each backend becomes slow, then slower than the timeout, and then stops altogether.
     for backend in &backends {
+        begin_round().await;
         for delay in ["100ms", "1h"] {
             backend.set_delay(delay).await;
             serve_more().await;
