@@ -17,6 +17,7 @@ mod marks;
 pub(crate) mod origin;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use bytes::BytesMut;
 use quorate_core::{NodeId, StoreId, Time};
@@ -45,8 +46,6 @@ pub(crate) struct Peers {
     /// Set while the node waits for its first handshakes, and serves nothing.
     starting: Option<Starting>,
     marks: Marks,
-    /// The last peer of another cluster whose roster has another store for this node's ID, and when it said so.
-    claim: Option<(NodeId, Time)>,
     drift: drift::Drift,
     pub(crate) encoding: Encoding,
     /// Whether all members were known to read record format 2.
@@ -94,6 +93,8 @@ struct Link {
     is_related: bool,
     /// Whether the peer caught up without this node's records.
     has_forsaken: bool,
+    /// When the peer last showed that it belongs to another cluster, whose roster has another store for this node's ID.
+    claimed_at: Option<Time>,
 }
 
 /// How far a peer vouches for a view that it sends.
@@ -127,7 +128,6 @@ impl Peers {
             held: VecDeque::new(),
             starting,
             marks,
-            claim: None,
             drift: drift::Drift::default(),
             encoding: Encoding::default(),
             has_features: false,
@@ -180,19 +180,25 @@ impl Peers {
     /// A running node of another cluster that lists this node's ID, while this node is its own only member. It may have lost
     /// its disk, and bootstrapped a cluster by mistake.
     pub(crate) fn claimant(&self, cx: &Ctx) -> Option<NodeId> {
-        let is_alone = cx.view.members.len() == 1 && cx.view.next.is_none() && cx.is_member();
-        self.claim.filter(|(_, heard)| is_alone && cx.now.since(*heard) < CLAIM_LIFE).map(|(peer, _)| peer)
+        self.claimants(cx, Duration::ZERO).first().copied()
     }
 
-    /// Finds out whether the claimant still runs.
+    /// Finds out whether the claimants still run.
     pub(crate) fn recheck_claims(&mut self, cx: &mut Ctx) {
-        let is_due = self.claim.is_some_and(|(_, heard)| cx.now.since(heard) >= CLAIM_LIFE / 5);
-        if !is_due {
-            return;
-        }
-        if let Some(peer) = self.claimant(cx) {
+        for peer in self.claimants(cx, CLAIM_LIFE / 5) {
             self.greet(cx, peer);
         }
+    }
+
+    /// The [claimants](Self::claimant) whose latest claim is at least `age_min` old.
+    fn claimants(&self, cx: &Ctx, age_min: Duration) -> Vec<NodeId> {
+        let is_alone = cx.view.members.len() == 1 && cx.view.next.is_none() && cx.is_member();
+        if !is_alone {
+            return Vec::new();
+        }
+        let ages = age_min..CLAIM_LIFE;
+        let claims = |link: &Link| link.claimed_at.is_some_and(|at| ages.contains(&cx.now.since(at)));
+        self.links.iter().filter(|(_, link)| claims(link)).map(|(peer, _)| *peer).collect()
     }
 
     pub(crate) fn has_older_member(&self, cx: &Ctx) -> bool {
@@ -410,7 +416,10 @@ impl Peers {
         link.has_forsaken = theirs.has_forsaken;
         link.is_related = !theirs.stores.is_empty() && (!ours.stores.is_empty() || ours.is_configured());
         if conflict == Some("cluster") && theirs.registered.is_some_and(|(_, store)| store != cx.store) {
-            self.claim = Some((from, cx.now));
+            link.claimed_at = Some(cx.now);
+        } else if theirs.answers == Some(cx.boot) {
+            // The running process makes no claim, for example because the peer has new storage by now.
+            link.claimed_at = None;
         }
         link.alias = None;
         link.sent = 0;
@@ -456,4 +465,4 @@ impl Peers {
 
 /// The maximum number of messages that wait for a handshake. Older ones are dropped, and their senders repeat them.
 const HELD_MAX: usize = 1024;
-const CLAIM_LIFE: std::time::Duration = std::time::Duration::from_secs(5);
+const CLAIM_LIFE: Duration = Duration::from_secs(5);

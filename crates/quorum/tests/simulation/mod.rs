@@ -41,6 +41,13 @@ fn a_hint_of_a_compacted_generation_leaves_its_queue() {
     Seeds::exactly(940_500..940_501, REPLAY).check(|run| simulate(run, DATA_TYPES));
 }
 
+/// A node returns after all stores were replaced, and takes its peers for another cluster. It gets a new disk, and the store
+/// then shrinks to one member.
+#[test]
+fn a_claim_ends_when_its_node_has_new_storage() {
+    Seeds::exactly(941_212..941_213, REPLAY).check(|run| simulate(run, DATA_TYPES));
+}
+
 #[test]
 #[cfg_attr(debug_assertions, ignore = "simulation")]
 fn a_store_keeps_its_invariants_under_faults() {
