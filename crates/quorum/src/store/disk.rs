@@ -1,5 +1,10 @@
 //! Runs a store's jobs on its storage and its hint queue.
+//!
+//! The writes of one batch of jobs share a sync. A replica loads a record before it changes it, so the loads of a batch are mostly
+//! the next batch's writes. The sync therefore waits once for the node to handle those loads. Otherwise each write would wait for
+//! two syncs, each of which would cover half as much.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use quorate_core::Time;
@@ -7,11 +12,12 @@ use quorate_storage::internal::LOG_TARGET;
 use quorate_storage::internal::driver::SyncedWrite;
 use quorate_storage::internal::driver::health::HealthCheck;
 use quorate_storage::internal::shared::write_bytes;
+use quorate_storage::io::WriteId;
 use quorate_storage::{Key, Storage, StorageError, Write};
 
 use super::host::StoreHost;
 use crate::hints::{Due, Shelf};
-use crate::types::io::{Input, Output};
+use crate::types::io::{HintId, Input, Output};
 
 pub(super) struct Disk {
     storage: Box<dyn Storage>,
@@ -21,7 +27,16 @@ pub(super) struct Disk {
     wall: Time,
     /// How many hints had been delivered or had expired at the last sync of their removal.
     removed: u64,
+    /// The newest batch that was written, if its sync was postponed.
+    postponed: Option<WriteId>,
+    pub(super) shared: Shared,
+}
+
+/// What the storage worker tells the node's task, beside the inputs of the core.
+#[derive(Clone, Default)]
+pub(super) struct Shared {
     pub(super) hints: SharedHintCounts,
+    needs_sync: Arc<AtomicBool>,
 }
 
 /// The hint figures of [`Progress`](crate::status::Progress).
@@ -45,6 +60,22 @@ struct Unwritten {
     bytes: usize,
 }
 
+/// What one batch of jobs has done so far.
+#[derive(Default)]
+struct Run {
+    unwritten: Unwritten,
+    /// The newest batch of the core that is not durable yet.
+    newest: Option<WriteId>,
+    /// The results that need no sync.
+    inputs: Vec<Input>,
+    has_loaded: bool,
+    /// Whether the sync cannot be postponed.
+    must_sync: bool,
+    /// The new hints, and whether the queue took each.
+    hints: Vec<(HintId, bool)>,
+    has_changed_hints: bool,
+}
+
 /// A unit of storage work.
 pub(crate) enum Job {
     /// A storage output of the core.
@@ -54,97 +85,115 @@ pub(crate) enum Job {
         now: Time,
         wall: Time,
     },
+    /// Makes its batch of jobs sync all that was written.
+    Sync,
     Check(HealthCheck),
     Write(SyncedWrite),
 }
 
 impl Disk {
     pub(super) fn new(storage: Box<dyn Storage>, hint_queue: Shelf) -> Self {
-        let hints = SharedHintCounts::default();
-        hints.lock().queued = hint_queue.len();
-        Self { storage, hint_queue, now: Time::ZERO, wall: Time::ZERO, removed: 0, hints }
+        let shared = Shared::default();
+        shared.hints.lock().queued = hint_queue.len();
+        Self { storage, hint_queue, now: Time::ZERO, wall: Time::ZERO, removed: 0, postponed: None, shared }
+    }
+
+    /// Runs one job, without a sync.
+    fn run_job(&mut self, job: Job, run: &mut Run) -> Result<(), StorageError> {
+        let storage = self.storage.as_mut();
+        match job {
+            Job::Sync => run.must_sync = true,
+            Job::Write(write) => {
+                run.unwritten.write_to(storage)?;
+                write.run(storage)?;
+            }
+            Job::Check(check) => check.run(storage)?,
+            Job::Hints { now, wall } => {
+                self.now = now;
+                self.wall = wall;
+                run.has_changed_hints = true;
+                replay_hints(&mut self.hint_queue, now, wall, &mut self.removed, |input| {
+                    run.inputs.push(input)
+                });
+            }
+            Job::Output(Output::Persist { id, batch }) => {
+                run.unwritten.add(batch, storage)?;
+                run.newest = Some(id);
+            }
+            Job::Output(Output::Load { key }) => {
+                if run.unwritten.has(&key) {
+                    run.unwritten.write_to(storage)?;
+                }
+                let record = storage.get(&key)?;
+                run.inputs.push(Input::Loaded { key, record });
+                run.has_loaded = true;
+            }
+            Job::Output(Output::Scan { id, keyspace, from, bytes_max }) => {
+                run.unwritten.write_to(storage)?;
+                let scanned = storage.scan(keyspace, &from, bytes_max)?;
+                run.inputs.push(Input::Scanned { id, scanned });
+            }
+            Job::Output(Output::KeepHint { id, owner, key, record }) => {
+                let kept = self.hint_queue.keep(self.wall, owner, &key, &record);
+                run.hints.push((id, log_hint_failure(kept).unwrap_or(false)));
+                run.has_changed_hints = true;
+                // Hints in the storage share the sync of the records.
+                run.must_sync = true;
+            }
+            Job::Output(Output::Replayed { id, delivered }) => {
+                self.hint_queue.replayed(self.now, id, delivered)
+            }
+            // The host submits no other output.
+            Job::Output(Output::Send { .. } | Output::Reply { .. } | Output::Event(_)) => {}
+        }
+        Ok(())
+    }
+
+    fn count_hints(&self, rejected: usize) {
+        let mut counts = self.shared.hints.lock();
+        *counts = HintCounts {
+            queued: self.hint_queue.len(),
+            delivered: self.hint_queue.delivered(),
+            expired: self.hint_queue.expired(),
+            rejected: counts.rejected + rejected as u64,
+        };
     }
 }
 
 impl quorate_driver::Storage<StoreHost> for Disk {
-    /// Runs the jobs in order. If any was a write, syncs once and reports the newest.
+    /// Runs the jobs in order. If any was a write, syncs once and reports the newest, now or after the next batch of jobs.
     fn run(
         &mut self,
         jobs: impl Iterator<Item = Job>,
         mut done: impl FnMut(Input),
     ) -> Result<(), Arc<StorageError>> {
-        let Self { storage, hint_queue, now: hints_now, wall: hints_wall, removed, hints: counts } = self;
-        let mut newest = None;
-        let mut hints = Vec::new();
-        let mut is_changed = false;
-        let mut unwritten = Unwritten::default();
+        let postponed = self.postponed.take();
+        // Storage that does not block has no slow sync to save.
+        let must_sync = postponed.is_some() || !self.storage.blocks();
+        let mut run = Run { newest: postponed, must_sync, ..Run::default() };
         for job in jobs {
-            is_changed |= matches!(job, Job::Hints { .. } | Job::Output(Output::KeepHint { .. }));
-            let job = match job {
-                Job::Output(job) => job,
-                Job::Write(write) => {
-                    unwritten.write_to(storage.as_mut())?;
-                    write.run(storage.as_mut())?;
-                    continue;
-                }
-                Job::Check(check) => {
-                    check.run(storage.as_ref())?;
-                    continue;
-                }
-                Job::Hints { now, wall } => {
-                    *hints_now = now;
-                    *hints_wall = wall;
-                    replay_hints(hint_queue, now, wall, removed, &mut done);
-                    continue;
-                }
-            };
-            match job {
-                Output::Persist { id, batch } => {
-                    unwritten.add(batch, storage.as_mut())?;
-                    newest = Some(id);
-                }
-                Output::Load { key } => {
-                    if unwritten.has(&key) {
-                        unwritten.write_to(storage.as_mut())?;
-                    }
-                    let record = storage.get(&key)?;
-                    done(Input::Loaded { key, record });
-                }
-                Output::Scan { id, keyspace, from, bytes_max } => {
-                    unwritten.write_to(storage.as_mut())?;
-                    let scanned = storage.scan(keyspace, &from, bytes_max)?;
-                    done(Input::Scanned { id, scanned });
-                }
-                Output::KeepHint { id, owner, key, record } => {
-                    let kept = hint_queue.keep(*hints_wall, owner, &key, &record);
-                    hints.push((id, log_hint_failure(kept).unwrap_or(false)));
-                }
-                Output::Replayed { id, delivered } => hint_queue.replayed(*hints_now, id, delivered),
-                // The host submits no other output.
-                Output::Send { .. } | Output::Reply { .. } | Output::Event(_) => {}
-            }
+            self.run_job(job, &mut run)?;
         }
-        unwritten.write_to(storage.as_mut())?;
-        // Hints in the storage share the sync of the records.
-        let is_flushed = hints.is_empty() || log_hint_failure(hint_queue.flush()).is_some();
-        if let Some(newest) = newest {
-            storage.sync()?;
+        if run.newest.is_some() && run.has_loaded && !run.must_sync {
+            self.postponed = run.newest.take();
+            // This comes before the inputs, so that the turn which handles them sees it.
+            self.shared.needs_sync.store(true, Ordering::Release);
+        }
+        run.inputs.into_iter().for_each(&mut done);
+
+        run.unwritten.write_to(self.storage.as_mut())?;
+        let has_hints = !run.hints.is_empty();
+        let is_flushed = has_hints && log_hint_failure(self.hint_queue.flush()).is_some();
+        if let Some(newest) = run.newest {
+            self.storage.sync()?;
             done(Input::Persisted(newest));
         }
         // After a failure of the hint log, the node continues without hints.
-        let is_synced = hints.is_empty() || (is_flushed && log_hint_failure(hint_queue.sync()).is_some());
-        if is_changed {
-            let mut counts = counts.lock();
-            let rejected =
-                counts.rejected + hints.iter().filter(|(_, kept)| !(*kept && is_synced)).count() as u64;
-            *counts = HintCounts {
-                queued: hint_queue.len(),
-                delivered: hint_queue.delivered(),
-                expired: hint_queue.expired(),
-                rejected,
-            };
+        let is_synced = is_flushed && log_hint_failure(self.hint_queue.sync()).is_some();
+        if run.has_changed_hints {
+            self.count_hints(run.hints.iter().filter(|(_, kept)| !(*kept && is_synced)).count());
         }
-        for (id, kept) in hints {
+        for (id, kept) in run.hints {
             done(Input::HintKept { id, kept: kept && is_synced });
         }
         Ok(())
@@ -176,6 +225,13 @@ impl Unwritten {
             self.bytes = 0;
         }
         Ok(())
+    }
+}
+
+impl Shared {
+    /// Returns a [`Job::Sync`] if a sync was postponed since the last call.
+    pub(super) fn due_sync(&self) -> Option<Job> {
+        self.needs_sync.swap(false, Ordering::Acquire).then_some(Job::Sync)
     }
 }
 

@@ -23,7 +23,7 @@ use tokio::sync::{oneshot, watch};
 
 use super::Detector;
 use super::commands::{Command, Commands};
-use super::disk::{Job, SharedHintCounts};
+use super::disk::{self, Job, SharedHintCounts};
 use super::outage::Outage;
 use super::seeds::AddressBook;
 use crate::node::fitness::{JOINING, NEEDS_OPERATOR};
@@ -65,7 +65,7 @@ pub(crate) struct StoreHost {
     commands: Commands,
     health: HealthChecks,
     outage: Outage,
-    hints: SharedHintCounts,
+    disk: disk::Shared,
     /// When the hint queue was last given the time.
     hints_timed: Option<Time>,
     #[cfg(feature = "metrics")]
@@ -121,7 +121,7 @@ impl StoreHost {
         events: Events<Event>,
         wall: Box<dyn TimeSource + Send>,
         liveness: Option<Detector>,
-        hints: SharedHintCounts,
+        disk: disk::Shared,
     ) -> Self {
         let status = core.status();
         Self {
@@ -150,9 +150,9 @@ impl StoreHost {
             view: watch::Sender::new(core.view().clone()),
             #[cfg(feature = "analysis")]
             times: watch::Sender::default(),
-            progress: watch::Sender::new(progress(core, &hints)),
+            progress: watch::Sender::new(progress(core, &disk.hints)),
             self_describing: watch::Sender::new(core.writes_self_describing()),
-            hints,
+            disk,
             ticked: false,
             stall: Stall { transferred: 0, since: Time::ZERO, warn_after: STALL },
             logged: None,
@@ -296,7 +296,7 @@ impl Host for StoreHost {
             self.times.send_modify(|published| published.clone_from(cx.core().answer_times()));
         }
         self.addresses.update(cx.core_mut().addresses());
-        let queued = self.hints.get().queued;
+        let queued = self.disk.hints.get().queued;
         cx.core_mut().report_hints(queued);
         if queued > 0 {
             self.time_hints(wall, cx);
@@ -308,6 +308,9 @@ impl Host for StoreHost {
     }
 
     fn end_turn(&mut self, cx: &mut Context<'_, Self>) {
+        if let Some(sync) = self.disk.due_sync() {
+            cx.submit(sync);
+        }
         let is_healthy = || self.health.responsive(cx.now()).is_ok() && cx.core().unfit().is_none();
         if let Some(write) = self.stop_checks.turn(cx.core(), cx.now(), is_healthy) {
             cx.submit(Job::Write(write));
@@ -320,7 +323,7 @@ impl Host for StoreHost {
         // A caller that sees a new view must also see the work that it has caused.
         if milestones != self.published || ticked {
             let fault_tolerance = self.stop_checks.mailbox().fault_tolerance();
-            self.progress.send_replace(Progress { fault_tolerance, ..progress(cx.core(), &self.hints) });
+            self.progress.send_replace(Progress { fault_tolerance, ..progress(cx.core(), &self.disk.hints) });
         }
         if milestones.epoch.view != self.published.epoch.view {
             self.view.send_replace(cx.core().view().clone());
@@ -354,6 +357,7 @@ impl Host for StoreHost {
 
     fn shutdown(&mut self, cx: &mut Context<'_, Self>) {
         cx.core_mut().flush_marks();
+        cx.submit(Job::Sync);
         cx.stop(Stop::Shutdown);
     }
 

@@ -387,7 +387,7 @@ impl Builder {
         addresses.update(core.addresses());
         let events = Events::new(config.node, observer);
         let mut host =
-            StoreHost::new(&core, network, name, addresses, events, wall, liveness, disk.hints.clone());
+            StoreHost::new(&core, network, name, addresses, events, wall, liveness, disk.shared.clone());
         host.clients = clients;
         let store = Store(Arc::new(Shared {
             node: config.node,
