@@ -149,8 +149,9 @@ fn turns() -> usize {
     setting("TURNS", 5).max(1)
 }
 
+/// Long enough for several checkpoints of the leaderless store's journal.
 fn turn_time() -> Duration {
-    Duration::from_millis(setting("MILLIS_PER_TURN", 2000).max(100))
+    Duration::from_millis(setting("MILLIS_PER_TURN", 5000).max(100))
 }
 
 const FIGURES: [Figure; 3] = [

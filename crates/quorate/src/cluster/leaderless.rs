@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::{InvalidConfig, NodeId};
-use quorate_replication::quorum::storage::{Redb, Storage, StorageError};
+use quorate_replication::quorum::storage::{Redb, RedbOptions, Storage, StorageError};
 use quorate_replication::quorum::view::Zone;
 use quorate_replication::quorum::{Config, Keyspace, KeyspaceId, Member, Seed, Store, admin};
 
@@ -22,6 +22,8 @@ impl Cluster {
     ///
     /// Call it after the other services. Without data it waits until it has found the other nodes, for at most a day, so
     /// call it beside [`run`](Self::run) while you [add](super::Config::adding) it.
+    ///
+    /// Its file is `NAME.quorum.redb`, and has a [journal](RedbOptions::journal).
     ///
     /// A damaged file is renamed to `NAME.quorum.damaged`, and the node copies the data from its peers. While that file exists, the node
     /// forms no new store, and further damage is an error. So is damage to the only replica, or to the bytes that say what the file is.
@@ -113,11 +115,12 @@ impl Cluster {
 /// Also returns whether the file has a member's or a restored state.
 fn open(path: &Path, has_peers: bool) -> Result<(Redb, bool), BoxError> {
     let damaged = path.with_extension(DAMAGED);
-    let storage = match Redb::open(path) {
+    let open = || Redb::open_with(path, RedbOptions::default().journal(true));
+    let storage = match open() {
         Err(error @ StorageError::Damaged { .. }) if has_peers && !damaged.exists() => {
             tracing::error!(%error, file = %damaged.display(), "setting a damaged store aside; check the disk, and delete the file later");
             fs::rename(path, &damaged)?;
-            Redb::open(path)?
+            open()?
         }
         storage => storage?,
     };

@@ -1,7 +1,10 @@
 mod compaction;
 mod engine;
 mod file;
+mod journal;
 mod replacement;
+mod scan;
+mod tables;
 #[cfg(test)]
 mod tests;
 mod verified;
@@ -20,7 +23,7 @@ use crate::{Key, KeyspaceId, Recovered, Scanned, Storage, StorageError, Write};
 
 /// Durable storage in a [`redb`] file. Requires Rust 1.90.
 ///
-/// Each batch is one transaction. A sync makes all earlier batches durable with one or two `fdatasync` calls. The file
+/// Each batch is one transaction, unless you turn on the [journal](RedbOptions::journal). A sync makes all earlier batches durable with one or two `fdatasync` calls. The file
 /// is 1.5 to 4 times the size of the records. redb also keeps a [cache](RedbOptions::cache_bytes) of up to 1 GiB.
 ///
 /// # Disk space
@@ -64,11 +67,12 @@ pub struct Redb(Mutex<Engine>);
 #[derive(Clone, Debug)]
 pub struct RedbOptions {
     cache_bytes: usize,
+    has_journal: bool,
 }
 
 impl Default for RedbOptions {
     fn default() -> Self {
-        Self { cache_bytes: 1 << 30 }
+        Self { cache_bytes: 1 << 30, has_journal: false }
     }
 }
 
@@ -81,6 +85,32 @@ impl RedbOptions {
     #[must_use]
     pub fn cache_bytes(mut self, bytes: usize) -> Self {
         self.cache_bytes = bytes;
+        self
+    }
+
+    /// Sets whether writes go through a journal, which makes many small writes faster. Default: `false`.
+    ///
+    /// A sync then appends its records to one table of the file, instead of rewriting a page for each record. Later syncs
+    /// and health checks move the records to their place, a few at a time. The guarantees stay the same.
+    ///
+    /// The journal holds up to about 16 MiB of records, both in memory and in the file. Each record is written twice, so
+    /// records of many kilobytes gain nothing.
+    ///
+    /// Dropping the storage empties the journal, and so does opening the file with any options. That needs free space for
+    /// a page for each record. Releases up to 0.1.3 refuse a file whose journal is not empty, as after a crash.
+    ///
+    /// ```
+    /// use quorate_storage::{Redb, RedbOptions};
+    ///
+    /// # let directory = tempfile::tempdir()?;
+    /// # let path = directory.path().join("records.redb");
+    /// let storage = Redb::open_with(path, RedbOptions::default().journal(true))?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[doc(alias("write-ahead log", "redo log"))]
+    #[must_use]
+    pub fn journal(mut self, has_journal: bool) -> Self {
+        self.has_journal = has_journal;
         self
     }
 }
@@ -106,7 +136,8 @@ impl Redb {
     pub fn open_with(path: impl AsRef<Path>, options: RedbOptions) -> Result<Self, StorageError> {
         let path = path.as_ref();
         let opened = guarded("opening", || Watched::open(path, options.cache_bytes));
-        let engine = opened.and_then(|(database, file)| Engine::new(database, Some(file)));
+        let checkpoint_bytes = options.has_journal.then_some(journal::CHECKPOINT_BYTES);
+        let engine = opened.and_then(|(database, file)| Engine::new(database, Some(file), checkpoint_bytes));
         engine.map(|engine| Self(Mutex::new(engine))).map_err(|error| at_path(error, path))
     }
 
@@ -123,7 +154,7 @@ impl Redb {
         if !was_intact {
             tracing::warn!(target: LOG_TARGET, "the database failed its integrity check, and redb has repaired it");
         }
-        Engine::new(database, None).map(|engine| Self(Mutex::new(engine)))
+        Engine::new(database, None, None).map(|engine| Self(Mutex::new(engine)))
     }
 
     /// The lock lets a health check, which has `&self`, continue the compaction of an idle node.

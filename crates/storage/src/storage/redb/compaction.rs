@@ -4,9 +4,10 @@ use std::fs;
 
 use redb::{CompactionError, Database, Error, ReadableDatabase, ReadableTableMetadata};
 
-use super::engine::{RECORDS, caught};
+use super::engine::caught;
 use super::file::Watched;
 use super::replacement::Replacement;
+use super::tables::{RECORDS, Sizes};
 use crate::Write;
 use crate::internal::LOG_TARGET;
 use crate::storage::file::sync_name;
@@ -16,6 +17,8 @@ pub(super) struct Compaction {
     /// The bytes that the records need, and their maximum since the last compaction began.
     live: u64,
     peak: u64,
+    /// The bytes that the journal may need beside them.
+    journal: u64,
     replacement: Option<Replacement>,
     /// The most that one call copies or moves.
     pub(super) step_bytes: u64,
@@ -32,7 +35,7 @@ pub(super) enum Occasion {
 }
 
 impl Compaction {
-    pub(super) fn new(database: &Database, file: Option<&Watched>) -> Result<Self, Error> {
+    pub(super) fn new(database: &Database, file: Option<&Watched>, journal: u64) -> Result<Self, Error> {
         let records = database.begin_read()?.open_table(RECORDS)?;
         let live = records.stats()?.stored_bytes() + records.len()? * OFFSET_BYTES;
         let mut peak = live;
@@ -41,7 +44,7 @@ impl Compaction {
             let _ = fs::remove_file(file.replacement_path());
             peak = peak.max(file.file.metadata()?.len() / FILE_RATIO_MAX);
         }
-        Ok(Self { live, peak, replacement: None, step_bytes: STEP_BYTES })
+        Ok(Self { live, peak, journal, replacement: None, step_bytes: STEP_BYTES })
     }
 
     /// The bytes that a record needs in the file.
@@ -49,9 +52,12 @@ impl Compaction {
         (size_of::<u32>() + key.len() + record.len()) as u64 + OFFSET_BYTES
     }
 
-    /// Follows a batch that stored and removed records of these total [sizes](Self::size).
-    pub(super) fn written(&mut self, batch: &[Write], stored: u64, removed: u64) {
-        self.live = (self.live + stored).saturating_sub(removed);
+    /// Follows a batch that was written to the tables.
+    pub(super) fn written(&mut self, batch: &[Write], sizes: Sizes) {
+        if batch.is_empty() {
+            return;
+        }
+        self.live = (self.live + sizes.stored).saturating_sub(sizes.removed);
         self.peak = self.peak.max(self.live);
         if let Some(mut replacement) = self.replacement.take() {
             let mirror = move || replacement.mirror(batch).map(|()| replacement);
@@ -66,9 +72,9 @@ impl Compaction {
     /// Whether [`run`](Self::run) has work. Each compaction needs a third of the data removed since the last, which
     /// bounds the bytes copied per byte removed.
     pub(super) fn is_due(&self, file: Option<&Watched>) -> bool {
-        let is_oversized = |file: &Watched| {
-            file.file.metadata().is_ok_and(|file| file.len() > FILE_RATIO_MAX * self.live + SLACK_BYTES)
-        };
+        let file_bytes_max = FILE_RATIO_MAX * (self.live + self.journal) + SLACK_BYTES;
+        let is_oversized =
+            |file: &Watched| file.file.metadata().is_ok_and(|file| file.len() > file_bytes_max);
         self.replacement.is_some()
             || self.peak - self.live >= (self.peak / 3).max(SLACK_BYTES / FILE_RATIO_MAX)
                 && file.is_none_or(is_oversized)

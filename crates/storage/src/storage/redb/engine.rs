@@ -1,17 +1,21 @@
-//! The tables of a [`Redb`](super::Redb), and the calls on them.
+//! The calls of a [`Redb`](super::Redb), as transactions on its tables.
 
+use std::collections::BTreeMap;
 use std::io;
-use std::ops::Bound;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::OnceLock;
 
 use bytes::Bytes;
 use quorate_core::{Outcome, StoreId};
-use redb::{Database, Durability, Error, ReadOnlyTable, ReadableDatabase, ReadableTable, TableDefinition};
+use redb::{Database, Durability, Error, ReadableDatabase, WriteTransaction};
 
 use super::compaction::{Compaction, Occasion};
 use super::file::Watched;
+use super::journal::{self, Journal, Pace};
+use super::scan::{Records, scan};
+use super::tables::{self, RECORDS, STATES};
 use super::verified::CorruptPage;
+use crate::internal::LOG_TARGET;
 use crate::{Key, KeyspaceId, Recovered, Scanned, StateName, StorageError, Write};
 
 #[derive(Debug)]
@@ -23,6 +27,8 @@ pub(super) struct Engine {
     /// `None` for a database that the caller opened.
     file: Option<Watched>,
     store: StoreId,
+    /// `None` if batches go straight to the tables.
+    pub(super) journal: Option<Journal>,
     /// Whether there is a batch that no sync has covered.
     is_dirty: bool,
     /// Whether the last durable commit has batches. After a crash, redb rolls that commit back if it is corrupt.
@@ -32,8 +38,12 @@ pub(super) struct Engine {
 }
 
 impl Engine {
-    /// Takes a database that has passed its integrity check.
-    pub(super) fn new(database: Database, file: Option<Watched>) -> Result<Self, StorageError> {
+    /// Takes a database that has passed its integrity check. With `checkpoint_bytes`, batches go through a [`Journal`].
+    pub(super) fn new(
+        database: Database,
+        file: Option<Watched>,
+        checkpoint_bytes: Option<usize>,
+    ) -> Result<Self, StorageError> {
         let draw = || {
             let halves = [getrandom::u64(), getrandom::u64()];
             let [Ok(high), Ok(low)] = halves else {
@@ -43,7 +53,12 @@ impl Engine {
         };
         let watched = file.as_ref();
         let (store, compaction, database) = guarded("opening", move || {
-            Ok((identify(&database, draw)?, Compaction::new(&database, watched)?, database))
+            let transaction = database.begin_write()?;
+            journal::replay(&database, &transaction)?;
+            let store = tables::identify(&transaction, draw)?;
+            transaction.commit()?;
+            let journal_bytes = 2 * checkpoint_bytes.unwrap_or(0) as u64;
+            Ok((store, Compaction::new(&database, watched, journal_bytes)?, database))
         })?;
         let store = store.ok_or_else(|| StorageError::Damaged {
             what: "the store ID".to_owned(),
@@ -54,6 +69,7 @@ impl Engine {
             snapshot: OnceLock::new(),
             file,
             store,
+            journal: checkpoint_bytes.map(|bytes| Journal::new(store, bytes)),
             is_dirty: false,
             is_unmarked: false,
             has_failed: false,
@@ -97,70 +113,53 @@ impl Engine {
 
     fn states(&self) -> Result<Vec<(StateName, Bytes)>, Error> {
         let table = self.database().begin_read()?.open_table(STATES)?;
-        let mut states = Vec::new();
+        let mut states = BTreeMap::new();
         for row in table.range::<u16>(..)? {
             let (name, value) = row?;
-            states.push((StateName(name.value()), Bytes::copy_from_slice(value.value())));
+            states.insert(StateName(name.value()), Bytes::copy_from_slice(value.value()));
         }
-        Ok(states)
+        if let Some(journal) = &self.journal {
+            states.extend(journal.states().clone());
+        }
+        Ok(states.into_iter().collect())
     }
 
     fn record(&self, key: &Key) -> Result<Option<Bytes>, Error> {
+        if let Some(change) = self.journal.as_ref().and_then(|journal| journal.get(key)) {
+            // A copy, so that the caller does not keep the record's whole batch allocated.
+            return Ok(change.as_deref().map(Bytes::copy_from_slice));
+        }
         let found = self.records()?.get((key.keyspace.get(), &key.bytes[..]))?;
         Ok(found.map(|record| Bytes::copy_from_slice(record.value())))
     }
 
-    fn part(&self, keyspace: KeyspaceId, from: &[u8], bytes_max: usize) -> Result<Scanned, Error> {
-        let table = self.records()?;
-        let from = (keyspace.get(), from);
-        // The empty key is the lowest key of the next keyspace.
-        let end = match keyspace.get().checked_add(1) {
-            Some(next) => Bound::Excluded((next, &[][..])),
-            None => Bound::Unbounded,
-        };
-        let mut scanned = Scanned { records: Vec::new(), ended: true };
-        let mut bytes = 0;
-        for row in table.range::<(u32, &[u8])>((Bound::Included(from), end))? {
-            let (key, record) = row?;
-            let key = key.value().1;
-            let record = record.value();
-            bytes += key.len() + record.len();
-            if bytes > bytes_max && !scanned.records.is_empty() {
-                scanned.ended = false;
-                break;
-            }
-            scanned.records.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(record)));
-        }
-        Ok(scanned)
-    }
-
-    fn apply(&mut self, batch: &[Write]) -> Result<(), Error> {
+    fn begin(&mut self, durability: Durability) -> Result<WriteTransaction, Error> {
         self.snapshot.take();
         let mut transaction = self.database().begin_write()?;
-        transaction.set_durability(Durability::None)?;
-        let mut stored = 0;
-        let mut removed = 0;
-        {
-            let mut records = transaction.open_table(RECORDS)?;
-            let mut states = transaction.open_table(STATES)?;
-            for write in batch {
-                match write {
-                    Write::Record { key, record } => {
-                        let place = (key.keyspace.get(), &key.bytes[..]);
-                        let old = match record {
-                            Some(record) => records.insert(place, &record[..])?,
-                            None => records.remove(place)?,
-                        };
-                        stored += record.as_ref().map_or(0, |record| Compaction::size(place.1, record));
-                        removed += old.map_or(0, |old| Compaction::size(place.1, old.value()));
-                    }
-                    Write::State { name, value } => drop(states.insert(name.0, &value[..])?),
-                }
-            }
-        }
+        transaction.set_durability(durability)?;
+        Ok(transaction)
+    }
+
+    /// Writes a batch to the tables, and commits the transaction.
+    fn apply(&mut self, transaction: WriteTransaction, batch: &[Write]) -> Result<(), Error> {
+        let sizes = tables::apply(&transaction, batch)?;
         transaction.commit()?;
-        self.compaction.written(batch, stored, removed);
+        self.compaction.written(batch, sizes);
         Ok(())
+    }
+
+    /// Commits a transaction with all that the journal has not written yet. After an error, the engine must not be used.
+    fn flush(&mut self, durability: Durability, pace: Pace) -> Result<(), Error> {
+        let transaction = self.begin(durability)?;
+        let batch = match &mut self.journal {
+            Some(journal) => journal.write_to(&transaction, pace)?,
+            None => Vec::new(),
+        };
+        self.apply(transaction, &batch)
+    }
+
+    fn has_journal(&self) -> bool {
+        self.journal.as_ref().is_some_and(|journal| !journal.is_empty())
     }
 
     pub(super) fn recover(&self) -> Result<Recovered, StorageError> {
@@ -180,13 +179,24 @@ impl Engine {
         bytes_max: usize,
     ) -> Result<Scanned, StorageError> {
         self.check("reading")?;
-        guarded("reading", || self.part(keyspace, from, bytes_max))
+        guarded("reading", || scan(self.records()?, self.journal.as_ref(), keyspace, from, bytes_max))
     }
 
     pub(super) fn write(&mut self, batch: &[Write]) -> Result<(), StorageError> {
         self.check("writing")?;
         self.is_dirty = true;
-        let result = guarded("writing", || self.apply(batch));
+        if self.journal.as_ref().is_some_and(Journal::is_buffer_full) {
+            let flushed = guarded("writing", || self.flush(Durability::None, Pace::WithWrites));
+            self.has_failed = flushed.is_err();
+            flushed?;
+        }
+        let result = guarded("writing", || match &mut self.journal {
+            Some(journal) => journal.add(batch),
+            None => {
+                let transaction = self.begin(Durability::None)?;
+                self.apply(transaction, batch)
+            }
+        });
         // A later sync must not commit on top of a corrupt tree.
         self.has_failed = matches!(result, Err(StorageError::Damaged { .. }));
         // The copy cannot know whether a failed batch took effect.
@@ -198,14 +208,13 @@ impl Engine {
         if !self.is_dirty {
             return Ok(());
         }
-        self.commit()?;
+        self.commit(Pace::WithWrites)?;
         self.compact(Occasion::Sync)
     }
 
-    fn commit(&mut self) -> Result<(), StorageError> {
+    fn commit(&mut self, pace: Pace) -> Result<(), StorageError> {
         let result = caught(|| {
-            self.snapshot.take();
-            self.database().begin_write()?.commit()?;
+            self.flush(Durability::Immediate, pace)?;
             self.file.as_ref().map_or(Ok(()), Watched::check)
         });
         self.has_failed = result.is_err();
@@ -220,8 +229,8 @@ impl Engine {
 
     pub(super) fn check_health(&mut self) -> Result<(), StorageError> {
         guarded("checking its file", || self.file.as_ref().map_or(Ok(()), Watched::check))?;
-        if self.is_unmarked && !self.has_failed {
-            self.commit()?;
+        if (self.is_unmarked || self.has_journal()) && !self.has_failed {
+            self.commit(Pace::Background)?;
         }
         self.compact(Occasion::HealthCheck)
     }
@@ -229,6 +238,11 @@ impl Engine {
 
 impl Drop for Engine {
     fn drop(&mut self) {
+        if self.has_journal() && !self.has_failed {
+            if let Err(error) = self.commit(Pace::Complete) {
+                tracing::warn!(target: LOG_TARGET, %error, "the redb file keeps its journal, which the next start replays");
+            }
+        }
         // Closing commits, which reads pages. After a failure, the next open recovers the file.
         let _ = caught(|| {
             self.compaction.cancel();
@@ -236,31 +250,6 @@ impl Drop for Engine {
             Ok(())
         });
     }
-}
-
-/// Returns the store ID, which is generated and made durable on the first open. `None` if the stored one is invalid.
-fn identify(
-    database: &Database,
-    draw: impl FnOnce() -> Result<StoreId, Error>,
-) -> Result<Option<StoreId>, Error> {
-    let transaction = database.begin_write()?;
-    let known = {
-        // Creates all tables.
-        transaction.open_table(RECORDS)?;
-        transaction.open_table(STATES)?;
-        let mut table = transaction.open_table(IDENTITY)?;
-        let known = table.get(())?.map(|known| known.value().try_into().map(u128::from_le_bytes).ok());
-        match known {
-            Some(known) => known.map(StoreId::new),
-            None => {
-                let drawn = draw()?;
-                table.insert((), &drawn.get().to_le_bytes()[..])?;
-                Some(drawn)
-            }
-        }
-    };
-    transaction.commit()?;
-    Ok(known)
 }
 
 pub(super) fn guarded<T>(
@@ -286,10 +275,3 @@ fn failed(doing: &'static str, error: Error) -> StorageError {
         error => StorageError::Failed { doing, reason: error.to_string(), outcome: Outcome::Unknown },
     }
 }
-
-type Records = ReadOnlyTable<(u32, &'static [u8]), &'static [u8]>;
-
-/// Sorted by keyspace, then by key.
-pub(super) const RECORDS: TableDefinition<(u32, &[u8]), &[u8]> = TableDefinition::new("records");
-pub(super) const STATES: TableDefinition<u16, &[u8]> = TableDefinition::new("states");
-pub(super) const IDENTITY: TableDefinition<(), &[u8]> = TableDefinition::new("identity");

@@ -9,12 +9,10 @@
 use std::fs::{self, File};
 use std::path::PathBuf;
 
-use redb::{
-    Database, Durability, Error, ReadableDatabase, ReadableTable, ReadableTableMetadata, WriteTransaction,
-};
+use redb::{Database, Durability, Error, ReadableDatabase, ReadableTableMetadata, WriteTransaction};
 
-use super::engine::{IDENTITY, RECORDS, STATES};
 use super::file::Watched;
+use super::tables::{self, RECORDS};
 use super::verified::VerifiedFile;
 use crate::Write;
 use crate::storage::file::private;
@@ -96,15 +94,7 @@ impl Replacement {
         let mut transaction = self.database.begin_write()?;
         // Otherwise a repair could fall back to the previous commit, which is not the whole database.
         transaction.set_two_phase_commit(true);
-        for row in source.open_table(STATES)?.iter()? {
-            let (name, value) = row?;
-            transaction.open_table(STATES)?.insert(name.value(), value.value())?;
-        }
-        for row in source.open_table(IDENTITY)?.iter()? {
-            transaction.open_table(IDENTITY)?.insert((), row?.1.value())?;
-        }
-        // The table must exist even if it is empty.
-        transaction.open_table(STATES)?;
+        tables::copy_beside_records(&source, &transaction)?;
         transaction.commit()?;
 
         let metadata = watched.file.metadata()?;

@@ -1,5 +1,10 @@
 //! Compaction in steps, with steps small enough for a small file, and damage to an open file.
 
+mod crashes;
+// Windows does not let a locked file be read.
+#[cfg(unix)]
+mod journaled;
+
 use std::collections::BTreeMap;
 use std::fs;
 
