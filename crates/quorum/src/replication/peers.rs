@@ -17,7 +17,6 @@ mod marks;
 pub(crate) mod origin;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::time::Duration;
 
 use bytes::BytesMut;
 use quorate_core::{NodeId, StoreId, Time};
@@ -46,6 +45,8 @@ pub(crate) struct Peers {
     /// Set while the node waits for its first handshakes, and serves nothing.
     starting: Option<Starting>,
     marks: Marks,
+    /// The last peer of another cluster whose roster has another store for this node's ID, and when it said so.
+    claim: Option<(NodeId, Time)>,
     drift: drift::Drift,
     pub(crate) encoding: Encoding,
     /// Whether all members were known to read record format 2.
@@ -93,8 +94,6 @@ struct Link {
     is_related: bool,
     /// Whether the peer caught up without this node's records.
     has_forsaken: bool,
-    /// When the peer last showed that it belongs to another cluster, whose roster has another store for this node's ID.
-    claimed_at: Option<Time>,
 }
 
 /// How far a peer vouches for a view that it sends.
@@ -128,6 +127,7 @@ impl Peers {
             held: VecDeque::new(),
             starting,
             marks,
+            claim: None,
             drift: drift::Drift::default(),
             encoding: Encoding::default(),
             has_features: false,
@@ -180,25 +180,19 @@ impl Peers {
     /// A running node of another cluster that lists this node's ID, while this node is its own only member. It may have lost
     /// its disk, and bootstrapped a cluster by mistake.
     pub(crate) fn claimant(&self, cx: &Ctx) -> Option<NodeId> {
-        self.claimants(cx, Duration::ZERO).first().copied()
+        let (peer, heard) = self.claim?;
+        (is_alone(cx) && cx.now.since(heard) < CLAIM_LIFE).then_some(peer)
     }
 
-    /// Finds out whether the claimants still run.
+    /// Finds out whether the claimant still runs.
     pub(crate) fn recheck_claims(&mut self, cx: &mut Ctx) {
-        for peer in self.claimants(cx, CLAIM_LIFE / 5) {
+        let is_due = self.claim.is_some_and(|(_, heard)| cx.now.since(heard) >= CLAIM_LIFE / 5);
+        if !is_due {
+            return;
+        }
+        if let Some(peer) = self.claimant(cx) {
             self.greet(cx, peer);
         }
-    }
-
-    /// The [claimants](Self::claimant) whose latest claim is at least `age_min` old.
-    fn claimants(&self, cx: &Ctx, age_min: Duration) -> Vec<NodeId> {
-        let is_alone = cx.view.members.len() == 1 && cx.view.next.is_none() && cx.is_member();
-        if !is_alone {
-            return Vec::new();
-        }
-        let ages = age_min..CLAIM_LIFE;
-        let claims = |link: &Link| link.claimed_at.is_some_and(|at| ages.contains(&cx.now.since(at)));
-        self.links.iter().filter(|(_, link)| claims(link)).map(|(peer, _)| *peer).collect()
     }
 
     pub(crate) fn has_older_member(&self, cx: &Ctx) -> bool {
@@ -415,11 +409,10 @@ impl Peers {
         link.version = theirs.version;
         link.has_forsaken = theirs.has_forsaken;
         link.is_related = !theirs.stores.is_empty() && (!ours.stores.is_empty() || ours.is_configured());
-        if conflict == Some("cluster") && theirs.registered.is_some_and(|(_, store)| store != cx.store) {
-            link.claimed_at = Some(cx.now);
-        } else if theirs.answers == Some(cx.boot) {
-            // The running process makes no claim, for example because the peer has new storage by now.
-            link.claimed_at = None;
+        // A node with other members has not bootstrapped alone, even if the store shrinks to that node a moment later.
+        let has_other_store = theirs.registered.is_some_and(|(_, store)| store != cx.store);
+        if conflict == Some("cluster") && has_other_store && is_alone(cx) {
+            self.claim = Some((from, cx.now));
         }
         link.alias = None;
         link.sent = 0;
@@ -463,6 +456,11 @@ impl Peers {
     }
 }
 
+/// Whether this node is its store's only member, with no change in progress.
+fn is_alone(cx: &Ctx) -> bool {
+    cx.view.members.len() == 1 && cx.view.next.is_none() && cx.is_member()
+}
+
 /// The maximum number of messages that wait for a handshake. Older ones are dropped, and their senders repeat them.
 const HELD_MAX: usize = 1024;
-const CLAIM_LIFE: Duration = Duration::from_secs(5);
+const CLAIM_LIFE: std::time::Duration = std::time::Duration::from_secs(5);

@@ -176,6 +176,25 @@ async fn a_node_that_bootstraps_again_without_a_seed_stops_serving_when_its_clus
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_node_that_bootstraps_again_serves_nothing_while_its_only_contact_gets_a_new_disk() {
+    let network = Network::new();
+    let [one, two, three] = [1, 2, 3].map(NodeId::new);
+    let stores = network.bootstrap(&[1, 2, 3].map(disk), &view(3)).await;
+    stores[0].shutdown().await;
+    let emptied = network.start(&disk(11), Config { start: Start::Found, ..config(1, &view(1)) }).await;
+    write_keys(&stores[1], Level::QUORUM).await;
+    network.links.cut(one, three);
+    write_keys(&stores[1], Level::QUORUM).await;
+    settle().await;
+
+    stores[1].shutdown().await;
+    network.links.cut(two, three);
+    let _replaced = network.start(&disk(12), config(2, &view(3))).await;
+    sleep(Duration::from_secs(2)).await;
+    assert_eq!(mismatch(names(&emptied).put("name", "lost").await), Some("cluster"));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_node_that_was_removed_while_off_says_what_to_do() {
     let (network, stores, disks) = cluster().await;
     stop(&network, &stores[2]).await;

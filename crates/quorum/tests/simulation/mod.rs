@@ -41,10 +41,10 @@ fn a_hint_of_a_compacted_generation_leaves_its_queue() {
     Seeds::exactly(940_500..940_501, REPLAY).check(|run| simulate(run, DATA_TYPES));
 }
 
-/// A node returns after all stores were replaced, and takes its peers for another cluster. It gets a new disk, and the store
-/// then shrinks to one member.
+/// A node returns after all stores were replaced, and takes its peers for another cluster. The store then shrinks to one
+/// member, which must not suspect that it has bootstrapped by mistake.
 #[test]
-fn a_claim_ends_when_its_node_has_new_storage() {
+fn a_store_that_shrinks_to_one_member_ignores_an_earlier_claim() {
     Seeds::exactly(941_212..941_213, REPLAY).check(|run| simulate(run, DATA_TYPES));
 }
 
