@@ -1,8 +1,8 @@
 //! Runs a store's jobs on its storage and its hint queue.
 //!
-//! The writes of one batch of jobs share a sync. A replica loads a record before it changes it, so the loads of a batch are mostly
-//! the next batch's writes. The sync therefore waits once for the node to handle those loads. Otherwise each write would wait for
-//! two syncs, each of which would cover half as much.
+//! The driver passes jobs in groups, and the writes of one group, or [`Run`], share a sync. A replica loads a record before it writes that
+//! record, so a run with loads is soon followed by more writes. Such a run leaves its sync to the next one, which the node starts when it has
+//! handled the loads. Otherwise each write would wait for two syncs, each of which would cover half as much.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -60,7 +60,7 @@ struct Unwritten {
     bytes: usize,
 }
 
-/// What one batch of jobs has done so far.
+/// What one group of jobs has done so far.
 #[derive(Default)]
 struct Run {
     unwritten: Unwritten,
@@ -85,7 +85,7 @@ pub(crate) enum Job {
         now: Time,
         wall: Time,
     },
-    /// Makes its batch of jobs sync all that was written.
+    /// Makes its run sync all that was written.
     Sync,
     Check(HealthCheck),
     Write(SyncedWrite),
@@ -161,7 +161,7 @@ impl Disk {
 }
 
 impl quorate_driver::Storage<StoreHost> for Disk {
-    /// Runs the jobs in order. If any was a write, syncs once and reports the newest, now or after the next batch of jobs.
+    /// Runs the jobs in order. If any was a write, syncs once and reports the newest, now or in the next run.
     fn run(
         &mut self,
         jobs: impl Iterator<Item = Job>,

@@ -90,14 +90,16 @@ impl RedbOptions {
 
     /// Sets whether writes go through a journal, which makes many small writes faster. Default: `false`.
     ///
-    /// A sync then appends its records to one table of the file, instead of rewriting a page for each record. Later syncs
-    /// and health checks move the records to their place, a few at a time. The guarantees stay the same.
+    /// A sync then appends its records to one table of the file, instead of rewriting a page for each record. Those records
+    /// are as durable as without a journal. Later calls move them to the main table: a busy sync moves twice as much as it
+    /// writes, and a health check up to 512 records.
     ///
-    /// The journal holds up to about 16 MiB of records, both in memory and in the file. Each record is written twice, so
-    /// records of many kilobytes gain nothing.
-    ///
-    /// Dropping the storage empties the journal, and so does opening the file with any options. That needs free space for
-    /// a page for each record. Releases up to 0.1.3 refuse a file whose journal is not empty, as after a crash.
+    /// - The journal holds up to about 16 MiB or 65,000 records. That takes up to 25 MiB of memory, and adds up to about
+    ///   40 MiB to the file. Each record is written twice, so records of many kilobytes gain nothing.
+    /// - Dropping the storage moves all records to the main table, and so does opening the file without a journal. That can
+    ///   write a page for each record. If the disk lacks the space, the drop keeps the journal, and such an open fails.
+    /// - Releases up to 0.1.3 refuse a file that still has a journal, as after a crash.
+    /// - A corrupt page that a sync meets is [`StorageError::Failed`], because the outcome of that sync is unknown.
     ///
     /// ```
     /// use quorate_storage::{Redb, RedbOptions};

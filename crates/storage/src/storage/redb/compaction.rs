@@ -17,8 +17,6 @@ pub(super) struct Compaction {
     /// The bytes that the records need, and their maximum since the last compaction began.
     live: u64,
     peak: u64,
-    /// The bytes that the journal may need beside them.
-    journal: u64,
     replacement: Option<Replacement>,
     /// The most that one call copies or moves.
     pub(super) step_bytes: u64,
@@ -35,7 +33,7 @@ pub(super) enum Occasion {
 }
 
 impl Compaction {
-    pub(super) fn new(database: &Database, file: Option<&Watched>, journal: u64) -> Result<Self, Error> {
+    pub(super) fn new(database: &Database, file: Option<&Watched>) -> Result<Self, Error> {
         let records = database.begin_read()?.open_table(RECORDS)?;
         let live = records.stats()?.stored_bytes() + records.len()? * OFFSET_BYTES;
         let mut peak = live;
@@ -44,7 +42,7 @@ impl Compaction {
             let _ = fs::remove_file(file.replacement_path());
             peak = peak.max(file.file.metadata()?.len() / FILE_RATIO_MAX);
         }
-        Ok(Self { live, peak, journal, replacement: None, step_bytes: STEP_BYTES })
+        Ok(Self { live, peak, replacement: None, step_bytes: STEP_BYTES })
     }
 
     /// The bytes that a record needs in the file.
@@ -72,9 +70,9 @@ impl Compaction {
     /// Whether [`run`](Self::run) has work. Each compaction needs a third of the data removed since the last, which
     /// bounds the bytes copied per byte removed.
     pub(super) fn is_due(&self, file: Option<&Watched>) -> bool {
-        let file_bytes_max = FILE_RATIO_MAX * (self.live + self.journal) + SLACK_BYTES;
-        let is_oversized =
-            |file: &Watched| file.file.metadata().is_ok_and(|file| file.len() > file_bytes_max);
+        let is_oversized = |file: &Watched| {
+            file.file.metadata().is_ok_and(|file| file.len() > FILE_RATIO_MAX * self.live + SLACK_BYTES)
+        };
         self.replacement.is_some()
             || self.peak - self.live >= (self.peak / 3).max(SLACK_BYTES / FILE_RATIO_MAX)
                 && file.is_none_or(is_oversized)

@@ -11,7 +11,7 @@ use redb::{Database, Durability, Error, ReadableDatabase, WriteTransaction};
 
 use super::compaction::{Compaction, Occasion};
 use super::file::Watched;
-use super::journal::{self, Journal, Pace};
+use super::journal::{CHECKPOINT_BYTES, Journal, Pace};
 use super::scan::{Records, scan};
 use super::tables::{self, RECORDS, STATES};
 use super::verified::CorruptPage;
@@ -44,37 +44,28 @@ impl Engine {
         file: Option<Watched>,
         checkpoint_bytes: Option<usize>,
     ) -> Result<Self, StorageError> {
-        let draw = || {
-            let halves = [getrandom::u64(), getrandom::u64()];
-            let [Ok(high), Ok(low)] = halves else {
-                return Err(Error::Io(io::Error::other("the system's random number generator failed")));
-            };
-            Ok(StoreId::new(u128::from(high) << 64 | u128::from(low)))
-        };
         let watched = file.as_ref();
-        let (store, compaction, database) = guarded("opening", move || {
-            let transaction = database.begin_write()?;
-            journal::replay(&database, &transaction)?;
-            let store = tables::identify(&transaction, draw)?;
-            transaction.commit()?;
-            let journal_bytes = 2 * checkpoint_bytes.unwrap_or(0) as u64;
-            Ok((store, Compaction::new(&database, watched, journal_bytes)?, database))
-        })?;
-        let store = store.ok_or_else(|| StorageError::Damaged {
-            what: "the store ID".to_owned(),
-            reason: "expected 16 bytes".to_owned(),
+        let (journal, compaction, database) = guarded("opening", move || {
+            let journal = open_journal(&database, checkpoint_bytes.unwrap_or(CHECKPOINT_BYTES))?;
+            Ok((journal, Compaction::new(&database, watched)?, database))
         })?;
         let mut engine = Self {
             database: Some(database),
             snapshot: OnceLock::new(),
             file,
-            store,
-            journal: checkpoint_bytes.map(|bytes| Journal::new(store, bytes)),
+            store: journal.store(),
+            journal: Some(journal),
             is_dirty: false,
             is_unmarked: false,
             has_failed: false,
             compaction,
         };
+        if checkpoint_bytes.is_none() {
+            if engine.has_journal() {
+                engine.commit(Pace::Complete)?;
+            }
+            engine.journal = None;
+        }
         engine.compact(Occasion::Open).map(|()| engine)
     }
 
@@ -240,7 +231,7 @@ impl Drop for Engine {
     fn drop(&mut self) {
         if self.has_journal() && !self.has_failed {
             if let Err(error) = self.commit(Pace::Complete) {
-                tracing::warn!(target: LOG_TARGET, %error, "the redb file keeps its journal, which the next start replays");
+                tracing::warn!(target: LOG_TARGET, %error, "the redb file keeps its journal, which the next start reads");
             }
         }
         // Closing commits, which reads pages. After a failure, the next open recovers the file.
@@ -250,6 +241,16 @@ impl Drop for Engine {
             Ok(())
         });
     }
+}
+
+/// Returns the journal that a crash has left in the file, or else an empty one.
+fn open_journal(database: &Database, checkpoint_bytes: usize) -> Result<Journal, Error> {
+    let transaction = database.begin_read()?;
+    if tables::has_journal(&transaction)? {
+        return Journal::recover(&transaction, checkpoint_bytes);
+    }
+    drop(transaction);
+    Ok(Journal::new(tables::identify(database)?, checkpoint_bytes))
 }
 
 pub(super) fn guarded<T>(

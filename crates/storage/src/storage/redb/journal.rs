@@ -1,12 +1,12 @@
 //! A redo log in a table of the redb file, which makes a sync cheap.
 //!
 //! Writing a record in place copies its leaf page and the branch pages above it. With a journal, a sync only appends one
-//! [row](row) for all its records, and reads find those records in memory.
+//! [row] for all its records, and reads find those records in memory.
 //!
 //! A checkpoint moves the records to their table in key order, so that neighbours share the write of a page. It takes a
-//! step in each sync, and so never pauses the storage. When it has passed the last key, the rows from before its start
-//! are deleted. Later rows may repeat records that it has moved. That is harmless, because recovery replays all rows in
-//! order, and so ends with each key's newest record.
+//! bounded step in each sync and each health check. When it has passed the last key, the rows from before its start are
+//! deleted. Later rows may repeat records that it has moved. That is harmless, because recovery reads all rows in order,
+//! and so ends with each key's newest record.
 
 pub(super) mod row;
 
@@ -14,9 +14,11 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_core::StoreId;
-use redb::{Database, Error, ReadableDatabase, ReadableTable, WriteTransaction};
+use redb::{Error, ReadTransaction, ReadableTable, WriteTransaction};
 
+use self::row::Change;
 use super::tables::{self, JOURNAL};
+use crate::error::WireError;
 use crate::{Key, KeyspaceId, StateName, Write};
 
 /// The changes that are newer than the tables of records and states.
@@ -28,7 +30,7 @@ pub(super) struct Journal {
     unwritten: Unwritten,
     /// The sequence number of the next row. It is zero while the file has no journal.
     next_row: u64,
-    /// The size of the rows that were appended since the last checkpoint began.
+    /// The [`cost`] of the rows that were appended since the last checkpoint began.
     appended_bytes: usize,
     /// A checkpoint begins when `appended_bytes` reaches this.
     checkpoint_bytes: usize,
@@ -39,6 +41,8 @@ pub(super) struct Journal {
 #[derive(Debug, Default)]
 struct Unwritten {
     row: Vec<u8>,
+    /// The [`cost`] of the row.
+    bytes: usize,
     states: BTreeMap<StateName, Bytes>,
 }
 
@@ -75,6 +79,26 @@ impl Journal {
         }
     }
 
+    /// Reads the journal that a crash has left in a file. That writes nothing, so it works on a full disk.
+    pub(super) fn recover(transaction: &ReadTransaction, checkpoint_bytes: usize) -> Result<Self, Error> {
+        let mut journal = Self::new(tables::journal_store(transaction)?, checkpoint_bytes);
+        for entry in transaction.open_table(JOURNAL)?.iter()? {
+            let (number, row) = entry?;
+            let number = number.value();
+            let corrupt = |error| Error::Corrupted(format!("row {number} of the journal: {error}"));
+            journal.appended_bytes += journal.index(Bytes::copy_from_slice(row.value())).map_err(corrupt)?;
+            journal.next_row = number + 1;
+        }
+        if journal.records.is_empty() {
+            return Err(Error::Corrupted("the journal has no records".to_owned()));
+        }
+        Ok(journal)
+    }
+
+    pub(super) fn store(&self) -> StoreId {
+        self.store
+    }
+
     /// Whether the tables of records and states are current, and the file has no journal.
     pub(super) fn is_empty(&self) -> bool {
         self.next_row == 0 && self.unwritten.row.is_empty() && self.unwritten.states.is_empty()
@@ -82,7 +106,7 @@ impl Journal {
 
     /// Whether [`write_to`](Self::write_to) must be called before the next batch, which bounds the memory without syncs.
     pub(super) fn is_buffer_full(&self) -> bool {
-        self.unwritten.row.len() >= self.checkpoint_bytes / 8
+        self.unwritten.bytes >= self.checkpoint_bytes / 8
     }
 
     /// The change that overrides the table's record of a key, if there is one.
@@ -111,17 +135,23 @@ impl Journal {
         let encoded = row::encode(batch).ok_or(Error::ValueTooLarge(u32::MAX as usize))?;
         self.unwritten.row.extend_from_slice(&encoded);
         // The caller's keys and records may be slices of large network buffers, which must not stay allocated.
-        for write in row::decode(encoded).expect("a row that was just encoded is valid") {
-            if let Write::Record { key, record } = write {
-                self.records.insert(key, record);
-            }
-        }
+        self.unwritten.bytes += self.index(encoded).expect("a row that was just encoded is valid");
         for write in batch {
             if let Write::State { name, value } = write {
                 self.unwritten.states.insert(*name, value.clone());
             }
         }
         Ok(())
+    }
+
+    /// Makes the changes of a row visible to reads. Returns their [`cost`].
+    fn index(&mut self, row: Bytes) -> Result<usize, WireError> {
+        let mut bytes = 0;
+        for Change { key, record } in row::decode(row)? {
+            bytes += cost(&key, record.as_ref());
+            self.records.insert(key, record);
+        }
+        Ok(bytes)
     }
 
     /// Appends the unwritten records as one row, and takes a step of the checkpoint.
@@ -133,10 +163,11 @@ impl Journal {
         transaction: &WriteTransaction,
         pace: Pace,
     ) -> Result<Vec<Write>, Error> {
-        let Unwritten { row, states } = std::mem::take(&mut self.unwritten);
+        let Unwritten { row, bytes, states } = std::mem::take(&mut self.unwritten);
         let mut batch = Vec::from_iter(states.into_iter().map(|(name, value)| Write::State { name, value }));
         if !row.is_empty() {
             self.append(transaction, &row)?;
+            self.appended_bytes += bytes;
         }
         if self.next_row == 0 {
             return Ok(batch);
@@ -153,8 +184,8 @@ impl Journal {
         }
         // A checkpoint also moves the records that arrive ahead of it. At twice their rate, it ends before the next is due.
         let step_bytes = match pace {
-            Pace::WithWrites => 2 * row.len(),
-            Pace::Background => 2 * row.len() + self.checkpoint_bytes / 16,
+            Pace::WithWrites => 2 * bytes,
+            Pace::Background => 2 * bytes + self.checkpoint_bytes / 64,
             Pace::Complete => usize::MAX,
         };
         self.step(transaction, step_bytes, &mut batch)?;
@@ -167,7 +198,6 @@ impl Journal {
         }
         transaction.open_table(JOURNAL)?.insert(self.next_row, row)?;
         self.next_row += 1;
-        self.appended_bytes += row.len();
         Ok(())
     }
 
@@ -186,7 +216,7 @@ impl Journal {
                 self.checkpoint = Some(Checkpoint { end_row, next_key: key.clone() });
                 break;
             }
-            bytes += row::size(key, record.as_ref());
+            bytes += cost(key, record.as_ref());
             moved.push(key.clone());
         }
         for key in moved {
@@ -196,7 +226,7 @@ impl Journal {
 
         if self.records.is_empty() {
             assert!(self.checkpoint.is_none(), "a checkpoint stops only before a record");
-            tables::remove_journal(transaction)?;
+            tables::remove_journal(transaction, self.store)?;
             self.next_row = 0;
             self.appended_bytes = 0;
         } else if self.checkpoint.is_none() {
@@ -206,20 +236,11 @@ impl Journal {
     }
 }
 
-/// Replays and removes the journal that a crash has left in a file, if there is one.
-pub(super) fn replay(database: &Database, transaction: &WriteTransaction) -> Result<(), Error> {
-    let committed = database.begin_read()?;
-    if !tables::has_journal(&committed)? {
-        return Ok(());
-    }
-    for row in committed.open_table(JOURNAL)?.iter()? {
-        let (number, row) = row?;
-        let corrupt = |error| Error::Corrupted(format!("row {} of the journal: {error}", number.value()));
-        let batch = row::decode(Bytes::copy_from_slice(row.value())).map_err(corrupt)?;
-        tables::apply(transaction, &batch)?;
-    }
-    tables::remove_journal(transaction)
+/// What a change counts towards the journal's limits, in bytes. A small record also takes an entry in memory, and can make a
+/// checkpoint write a page.
+fn cost(key: &Key, record: Option<&Bytes>) -> usize {
+    row::size(key, record).max(256)
 }
 
-/// The size of the rows after which a checkpoint begins. The journal holds at most about twice this.
+/// The [`cost`] of the rows after which a checkpoint begins. The journal holds at most about twice this.
 pub(super) const CHECKPOINT_BYTES: usize = 8 << 20;

@@ -10,9 +10,10 @@
 //! A file has version 2 while it has a journal. Releases up to 0.1.3 would miss the records in the journal, and the other
 //! type of `identity` makes them refuse the file.
 
-use redb::{Error, ReadTransaction, ReadableTable, TableDefinition, TableError, WriteTransaction};
+use std::io;
 
 use quorate_core::StoreId;
+use redb::{Database, Error, ReadTransaction, ReadableTable, TableDefinition, TableError, WriteTransaction};
 
 use super::compaction::Compaction;
 use crate::Write;
@@ -49,20 +50,28 @@ pub(super) fn apply(transaction: &WriteTransaction, batch: &[Write]) -> Result<S
     Ok(sizes)
 }
 
-/// Returns the store ID of a file of version 1, and creates the tables of a new file. `None` if the stored ID is invalid.
-pub(super) fn identify(
-    transaction: &WriteTransaction,
-    draw: impl FnOnce() -> Result<StoreId, Error>,
-) -> Result<Option<StoreId>, Error> {
+/// Returns the store ID of a file of version 1. A new file gets its tables and a random ID.
+pub(super) fn identify(database: &Database) -> Result<StoreId, Error> {
+    let transaction = database.begin_write()?;
     transaction.open_table(RECORDS)?;
     transaction.open_table(STATES)?;
     let mut identity = transaction.open_table(IDENTITY)?;
-    if let Some(known) = identity.get(())? {
-        return Ok(known.value().try_into().map(u128::from_le_bytes).map(StoreId::new).ok());
-    }
-    let drawn = draw()?;
-    identity.insert((), &drawn.get().to_le_bytes()[..])?;
-    Ok(Some(drawn))
+    let stored = identity.get(())?.map(|store| <[u8; 16]>::try_from(store.value()));
+    let store = match stored {
+        Some(store) => {
+            store.map_err(|_| Error::Corrupted("the store ID does not have 16 bytes".to_owned()))?
+        }
+        None => {
+            let mut store = [0; 16];
+            getrandom::fill(&mut store)
+                .map_err(|_| io::Error::other("the system's random number generator failed"))?;
+            identity.insert((), &store[..])?;
+            store
+        }
+    };
+    drop(identity);
+    transaction.commit()?;
+    Ok(StoreId::new(u128::from_le_bytes(store)))
 }
 
 /// Whether the file has version 2.
@@ -74,6 +83,12 @@ pub(super) fn has_journal(transaction: &ReadTransaction) -> Result<bool, Error> 
     }
 }
 
+/// Returns the store ID of a file of version 2.
+pub(super) fn journal_store(transaction: &ReadTransaction) -> Result<StoreId, Error> {
+    let store = transaction.open_table(IDENTITY_2)?.get(())?.map(|store| StoreId::new(store.value()));
+    store.ok_or_else(|| Error::Corrupted("the store ID is missing".to_owned()))
+}
+
 /// Changes a file of version 1 to version 2, with an empty journal.
 pub(super) fn add_journal(transaction: &WriteTransaction, store: StoreId) -> Result<(), Error> {
     transaction.delete_table(IDENTITY)?;
@@ -83,12 +98,10 @@ pub(super) fn add_journal(transaction: &WriteTransaction, store: StoreId) -> Res
 }
 
 /// Changes a file of version 2 to version 1. All changes in the journal must be in `records`.
-pub(super) fn remove_journal(transaction: &WriteTransaction) -> Result<(), Error> {
-    let store = transaction.open_table(IDENTITY_2)?.get(())?.map(|store| store.value());
-    let store = store.ok_or_else(|| Error::Corrupted("the store ID is missing".to_owned()))?;
+pub(super) fn remove_journal(transaction: &WriteTransaction, store: StoreId) -> Result<(), Error> {
     transaction.delete_table(JOURNAL)?;
     transaction.delete_table(IDENTITY_2)?;
-    transaction.open_table(IDENTITY)?.insert((), &store.to_le_bytes()[..])?;
+    transaction.open_table(IDENTITY)?.insert((), &store.get().to_le_bytes()[..])?;
     Ok(())
 }
 

@@ -15,6 +15,12 @@ use crate::error::WireError;
 use crate::internal::wire::{NONE, Reader, ReaderExt};
 use crate::{Key, KeyspaceId, Write};
 
+/// A key's new record, or `None` for its removal.
+pub(super) struct Change {
+    pub(super) key: Key,
+    pub(super) record: Option<Bytes>,
+}
+
 /// The bytes that a change takes in a row.
 pub(super) fn size(key: &Key, record: Option<&Bytes>) -> usize {
     3 * size_of::<u32>() + key.bytes.len() + record.map_or(0, Bytes::len)
@@ -39,7 +45,7 @@ pub(super) fn encode(batch: &[Write]) -> Option<Bytes> {
 }
 
 /// Decodes a row. The keys and records share its memory.
-pub(super) fn decode(row: Bytes) -> Result<Vec<Write>, WireError> {
+pub(super) fn decode(row: Bytes) -> Result<Vec<Change>, WireError> {
     let mut reader = Reader::new(row);
     let mut changes = Vec::new();
     while !reader.is_empty() {
@@ -48,7 +54,7 @@ pub(super) fn decode(row: Bytes) -> Result<Vec<Write>, WireError> {
         let record_length = reader.optional_length()?;
         let key = Key::new(keyspace, reader.bytes(key_length)?);
         let record = reader.optional_bytes(record_length)?;
-        changes.push(Write::Record { key, record });
+        changes.push(Change { key, record });
     }
     Ok(changes)
 }
@@ -63,6 +69,10 @@ mod tests {
         Write::Record { key: Key::new(KeyspaceId::new(keyspace), key), record: record.map(Into::into) }
     }
 
+    fn decode_batch(row: Bytes) -> Result<Vec<Write>, WireError> {
+        Ok(decode(row)?.into_iter().map(|Change { key, record }| Write::Record { key, record }).collect())
+    }
+
     #[test]
     fn the_layout_is_frozen() {
         let row = encode(&[change(1, "a", Some("bc")), change(2, "", None::<Bytes>)]).unwrap();
@@ -73,12 +83,12 @@ mod tests {
         #[test]
         fn a_row_decodes_to_its_changes(changes: Vec<(u32, Vec<u8>, Option<Vec<u8>>)>) {
             let batch = Vec::from_iter(changes.into_iter().map(|(keyspace, key, record)| change(keyspace, key, record)));
-            prop_assert_eq!(decode(encode(&batch).unwrap()), Ok(batch));
+            prop_assert_eq!(decode_batch(encode(&batch).unwrap()), Ok(batch));
         }
 
         #[test]
         fn other_bytes_are_refused_or_decoded_exactly(bytes in prop::collection::vec(prop::sample::select(&[0_u8, 0, 0, 1, 255]), 0..40)) {
-            if let Ok(batch) = decode(bytes.clone().into()) {
+            if let Ok(batch) = decode_batch(bytes.clone().into()) {
                 prop_assert_eq!(encode(&batch).unwrap(), bytes);
             }
         }

@@ -74,7 +74,7 @@ fn reads_and_crashes_see_each_synced_write_and_the_journal_stays_bounded() {
     for (seed, keys) in [(1, 5), (2, 40), (3, 400)] {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("a");
-        let mut storage = open(&path, 3000);
+        let mut storage = open(&path, 12_000);
         let mut model = Model::new();
         let mut rng = Rng::from_seed(seed);
         let mut longest_journal = 0;
@@ -91,8 +91,15 @@ fn reads_and_crashes_see_each_synced_write_and_the_journal_stays_bounded() {
                 longest_journal = longest_journal.max(journal_bytes(&crash(&path)).unwrap_or(0));
                 assert_eq!(contents(&Redb::open(crash(&path)).unwrap()), model, "seed {seed}, step {step}");
             }
+            if rng.chance(30_000) {
+                let crashed = crash(&path);
+                drop(storage);
+                fs::rename(crashed, &path).unwrap();
+                storage = open(&path, 12_000);
+            }
         }
-        assert!((1..7500).contains(&longest_journal), "{longest_journal}");
+        // Two checkpoints' worth are about 100 changes of 55 bytes, and a restart begins a checkpoint again.
+        assert!((1..10_000).contains(&longest_journal), "{longest_journal}");
     }
 }
 
@@ -136,6 +143,50 @@ fn closing_reopening_and_a_quiet_time_each_remove_the_journal() {
     assert_eq!(journal_bytes(&path), None);
     let storage = Redb::open(&path).unwrap();
     assert_eq!((contents(&storage).len(), storage.recover().unwrap().store), (2, recovered.store));
+}
+
+#[test]
+fn a_health_check_moves_a_bounded_number_of_small_records() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut storage = open(&directory.path().join("a"), journal::CHECKPOINT_BYTES);
+    let mut model = Model::new();
+    write(&mut storage, &mut model, 0..2000, None);
+    storage.check_health().unwrap();
+    let engine = storage.engine();
+    let journal = engine.journal.as_ref().unwrap();
+    let left: usize = (0..3).map(|keyspace| journal.range(KeyspaceId::new(keyspace), &[]).count()).sum();
+    assert_eq!(left, 2000 - 512);
+}
+
+#[test]
+fn opening_with_a_journal_leaves_its_records_in_the_journal() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("a");
+    let mut storage = open(&path, journal::CHECKPOINT_BYTES);
+    let mut model = Model::new();
+    write(&mut storage, &mut model, 0..10, Some(1));
+
+    // Moving them would need space, which a node that has stopped on a full disk lacks.
+    let crashed = crash(&path);
+    let reopened = open(&crashed, journal::CHECKPOINT_BYTES);
+    assert!(contents(&reopened) == model);
+    let copy = directory.path().join("b");
+    fs::copy(&crashed, &copy).unwrap();
+    assert!(journal_bytes(&copy).is_some_and(|bytes| bytes > 10 * 15_000));
+}
+
+#[test]
+fn a_small_store_returns_the_space_of_its_journal() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("a");
+    let mut storage = open(&path, journal::CHECKPOINT_BYTES);
+    let mut model = Model::new();
+    write(&mut storage, &mut model, 0..200, Some(1));
+    (0..30).for_each(|_| storage.check_health().unwrap());
+    write(&mut storage, &mut model, 1..200, None);
+    (0..30).for_each(|_| storage.check_health().unwrap());
+    assert!(contents(&storage) == model);
+    assert!(fs::metadata(&path).unwrap().len() < 3 << 20);
 }
 
 #[test]
