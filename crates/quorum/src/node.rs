@@ -139,6 +139,7 @@ impl Node {
             repairs_queued: self.maintenance.anti_entropy.push.len(),
             damaged: self.maintenance.repair.schedule.len(),
             is_cleaning: self.cx.standing.leftovers != Leftovers::Nothing,
+            unmerged: self.cx.unmerged.iter().copied().filter(|node| self.cx.view.is_member(*node)).collect(),
             mismatches: self.peers.mismatches(),
             clock_ahead: self.peers.clock_ahead(),
             clock_behind: self.peers.clock_behind(),

@@ -181,13 +181,26 @@ impl StoreHost {
         }
     }
 
-    /// Logs a state transfer that makes no progress, at doubling intervals.
+    /// Logs a state transfer, or the merge after a restore, that makes no progress. It does so at doubling intervals.
     fn warn_of_stall(&mut self, now: Time, status: &Status) {
-        let transferred = self.progress.borrow().transferred;
-        if status.lacks.is_empty() || transferred != self.stall.transferred {
-            self.stall = Stall { transferred, since: now, warn_after: STALL };
-        } else if now.since(self.stall.since) >= self.stall.warn_after {
-            self.stall.warn_after = self.stall.warn_after.saturating_mul(2);
+        let progress = self.progress.borrow();
+        let is_waiting = !status.lacks.is_empty() || !progress.unmerged.is_empty();
+        if !is_waiting || progress.transferred != self.stall.transferred {
+            self.stall = Stall { transferred: progress.transferred, since: now, warn_after: STALL };
+            return;
+        }
+        if now.since(self.stall.since) < self.stall.warn_after {
+            return;
+        }
+        self.stall.warn_after = self.stall.warn_after.saturating_mul(2);
+        if status.lacks.is_empty() {
+            tracing::warn!(
+                target: LOG_TARGET,
+                node = %status.node, unmerged = ?progress.unmerged,
+                "this restored node refuses updates of sets, maps and counters until it has merged those of the other \
+                 members; start them, or remove them"
+            );
+        } else {
             tracing::warn!(
                 target: LOG_TARGET,
                 node = %status.node, lacks = ?status.lacks,

@@ -38,6 +38,9 @@ pub struct Progress {
     pub erased: u64,
     /// Whether the node still has to hand over or delete records that it no longer replicates.
     pub is_cleaning: bool,
+    /// The members whose sets, maps and counters this restored node has yet to merge. Until then, it refuses updates of the keys
+    /// that it shares with them. Start such a member, or remove it.
+    pub unmerged: Vec<NodeId>,
     /// The peers whose configuration differs, each with the first such field. See [`Event::Mismatch`].
     pub mismatches: Vec<(NodeId, &'static str)>,
     /// How far this node's clock is ahead of most of its peers' clocks, if that exceeds

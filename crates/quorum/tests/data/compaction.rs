@@ -140,6 +140,7 @@ async fn assert_update_waits(cluster: &Cluster) {
         assert_eq!(error, StoreError::from(Error::Refused(Refusal::Restored)));
         assert_eq!(error.outcome(), Outcome::NotDone);
     }
+    assert_eq!(cluster.store(3).progress().unmerged, [NodeId::new(1)]);
     assert_eq!(views(cluster, 3).get("home").await, Ok(16));
     cluster.sessions(3).put("3f9a", "alice").await.unwrap();
 }
@@ -164,6 +165,7 @@ async fn updates_stop_waiting_for_a_backup_when_its_node_is_removed() {
     cluster.store(2).remove_node(1).await.unwrap();
     views(&cluster, 3).increment("home", 100).await.unwrap();
     assert_eq!(views(&cluster, 2).get("home").await, Ok(116));
+    assert_eq!(cluster.store(3).progress().unmerged, []);
 }
 
 #[tokio::test(start_paused = true)]
