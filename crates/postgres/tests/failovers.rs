@@ -166,6 +166,20 @@ async fn silent_connections_do_not_stay_in_the_pool() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
+async fn an_existing_queue_opens_wherever_its_connection_is_lost() {
+    let server = Server::start();
+    let (address, _, postgres) = behind_an_address(&server).await;
+    Queue::<u32>::open(postgres.broker(), "jobs").await.unwrap();
+    for packets in 0..60 {
+        address.cut_after(packets);
+        Queue::<u32>::open_with(postgres.broker(), "jobs", TopicConfig::default(), GroupConfig::default())
+            .await
+            .unwrap();
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_process_that_vanishes_in_an_append_holds_up_no_other_stream() {
     let (server, pool, _) = start().await;
     let store =

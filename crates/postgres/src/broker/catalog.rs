@@ -16,6 +16,15 @@ pub(super) struct Group {
     has_backlog_to_copy: bool,
 }
 
+impl Group {
+    /// Its settings after an update to `config`. A group keeps its start.
+    fn updated(&self, config: &GroupConfig) -> GroupConfig {
+        let mut new = config.clone();
+        new.start = self.config.start;
+        new
+    }
+}
+
 pub(super) fn missing_topic(topic: &str) -> Error {
     Error::NotFound { what: internal::topic_label(topic) }
 }
@@ -86,9 +95,13 @@ pub(super) async fn group(database: &Database, topic: &str, group: &str) -> Resu
 }
 
 pub(super) async fn topic_config(database: &Database, topic: &str) -> Result<TopicConfig> {
+    read_topic(database, topic).await?.ok_or_else(|| missing_topic(topic))
+}
+
+async fn read_topic(database: &Database, topic: &str) -> Result<Option<TopicConfig>> {
     let found =
         database.transact(Retry::Always, |scope| Box::pin(find_topic(database, scope.sql(), topic))).await?;
-    Ok(found.ok_or_else(|| missing_topic(topic))?.1)
+    Ok(found.map(|(_, config)| config))
 }
 
 /// Creates a topic, or with `update` changes an existing one. Returns its settings.
@@ -99,6 +112,10 @@ pub(super) async fn save_topic(
     update: bool,
 ) -> Result<TopicConfig> {
     config.validate()?;
+    // Most calls change nothing. A read can be repeated if its connection is lost, whereas the outcome of a write would be unknown.
+    if let Some(stored) = read_topic(database, topic).await?.filter(|stored| !update || stored == config) {
+        return Ok(stored);
+    }
     let saved = database.exclusively(Lock::Topic(topic), |scope| {
         Box::pin(async move {
             let settings = internal::encode_topic(config);
@@ -150,28 +167,42 @@ pub(super) async fn save_group(
     update: bool,
 ) -> Result<GroupConfig> {
     config.validate()?;
-    let saved = database.exclusively(Lock::Topic(topic), |scope| {
+    let found =
+        database.transact(Retry::Always, |scope| Box::pin(find_group(database, scope.sql(), topic, group)));
+    let saved = match found.await? {
+        Some(found) if !update || found.updated(config) == found.config => found,
+        _ => write_group(database, topic, group, config, update).await?,
+    };
+    if saved.has_backlog_to_copy {
+        self::group(database, topic, group).await.map_err(partly_done)?;
+    }
+    Ok(saved.config)
+}
+
+async fn write_group(
+    database: &Database,
+    topic: &str,
+    group: &str,
+    config: &GroupConfig,
+    update: bool,
+) -> Result<Group> {
+    let written = database.exclusively(Lock::Topic(topic), |scope| {
         Box::pin(async move {
             let found = match find_group(database, scope.sql(), topic, group).await? {
                 Some(found) => found,
                 None => create_group(database, scope.sql(), topic, group, config).await?,
             };
-            let mut new = config.clone();
-            new.start = found.config.start;
+            let new = found.updated(config);
             if !update || new == found.config {
-                return Ok((found.config, found.has_backlog_to_copy));
+                return Ok(found);
             }
             internal::check_group_update(config, &found.config, topic, group)?;
             let change = database.query("UPDATE @.groups SET settings = $2::jsonb WHERE id = $1");
             change.bind(found.id).bind(internal::encode_group(&new)).execute(scope.sql()).await?;
-            Ok((new, found.has_backlog_to_copy))
+            Ok(Group { config: new, ..found })
         })
     });
-    let (saved, has_backlog_to_copy) = saved.await?;
-    if has_backlog_to_copy {
-        self::group(database, topic, group).await.map_err(partly_done)?;
-    }
-    Ok(saved)
+    written.await
 }
 
 /// Returns the group, which another process may have created first.

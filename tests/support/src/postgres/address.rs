@@ -20,11 +20,13 @@ struct Route {
     port: u16,
     /// How many more packets its clients can send before its connections go silent.
     packets: Arc<AtomicI64>,
+    /// How many more packets they can send before one connection closes.
+    until_cut: Arc<AtomicI64>,
 }
 
 impl Route {
     fn to(port: u16) -> Self {
-        Self { port, packets: Arc::new(i64::MAX.into()) }
+        Self { port, packets: Arc::new(i64::MAX.into()), until_cut: Arc::new(i64::MAX.into()) }
     }
 }
 
@@ -47,6 +49,11 @@ impl Address {
         self.route.send_replace(Route::to(port));
     }
 
+    /// Closes the connection that sends the packet after this many, once that packet has reached the server.
+    pub fn cut_after(&self, packets: i64) {
+        self.route.borrow().until_cut.store(packets, SeqCst);
+    }
+
     /// Neither end of a silent connection learns that it is gone.
     pub fn silence_after(&self, packets: i64) {
         self.route.borrow().packets.store(packets, SeqCst);
@@ -54,7 +61,7 @@ impl Address {
 }
 
 async fn forward(mut client: TcpStream, mut routes: watch::Receiver<Route>) -> std::io::Result<()> {
-    let Route { port, packets } = routes.borrow_and_update().clone();
+    let Route { port, packets, until_cut } = routes.borrow_and_update().clone();
     let mut server = TcpStream::connect(("127.0.0.1", port)).await?;
     client.set_nodelay(true).and(server.set_nodelay(true))?;
     let (mut up, mut down) = (vec![0; 1 << 16], vec![0; 1 << 16]);
@@ -63,6 +70,7 @@ async fn forward(mut client: TcpStream, mut routes: watch::Receiver<Route>) -> s
             length = client.read(&mut up) => match length? {
                 _ if packets.fetch_sub(1, SeqCst) <= 0 => return pending().await,
                 0 => return Ok(()),
+                length if until_cut.fetch_sub(1, SeqCst) == 0 => return server.write_all(&up[..length]).await,
                 length => server.write_all(&up[..length]).await?,
             },
             length = server.read(&mut down) => match length? {
