@@ -23,8 +23,9 @@ use crate::{Key, KeyspaceId, Recovered, Scanned, Storage, StorageError, Write};
 
 /// Durable storage in a [`redb`] file. Requires Rust 1.90.
 ///
-/// Each batch is one transaction, unless you turn on the [journal](RedbOptions::journal). A sync makes all earlier batches durable with one or two `fdatasync` calls. The file
-/// is 1.5 to 4 times the size of the records. redb also keeps a [cache](RedbOptions::cache_bytes) of up to 1 GiB.
+/// Each batch is one transaction, unless you turn on the [journal](RedbOptions::journal). A sync makes all earlier batches
+/// durable with one or two `fdatasync` calls. The file is 1.5 to 4 times the size of the records. redb also keeps a
+/// [cache](RedbOptions::cache_bytes) of up to 1 GiB.
 ///
 /// # Disk space
 ///
