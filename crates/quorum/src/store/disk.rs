@@ -179,7 +179,9 @@ impl quorate_driver::Storage<StoreHost> for Disk {
             // This comes before the inputs, so that the turn which handles them sees it.
             self.shared.needs_sync.store(true, Ordering::Release);
         }
-        run.inputs.into_iter().for_each(&mut done);
+        for input in run.inputs {
+            done(input);
+        }
 
         run.unwritten.write_to(self.storage.as_mut())?;
         let has_hints = !run.hints.is_empty();

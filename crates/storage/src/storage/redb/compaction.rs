@@ -7,7 +7,7 @@ use redb::{CompactionError, Database, Error, ReadableDatabase, ReadableTableMeta
 use super::engine::caught;
 use super::file::Watched;
 use super::replacement::Replacement;
-use super::tables::{RECORDS, Sizes};
+use super::tables::{OFFSET_BYTES, RECORDS, Sizes};
 use crate::Write;
 use crate::internal::LOG_TARGET;
 use crate::storage::file::sync_name;
@@ -43,11 +43,6 @@ impl Compaction {
             peak = peak.max(file.file.metadata()?.len() / FILE_RATIO_MAX);
         }
         Ok(Self { live, peak, replacement: None, step_bytes: STEP_BYTES })
-    }
-
-    /// The bytes that a record needs in the file.
-    pub(super) fn size(key: &[u8], record: &[u8]) -> u64 {
-        (size_of::<u32>() + key.len() + record.len()) as u64 + OFFSET_BYTES
     }
 
     /// Follows a batch that was written to the tables.
@@ -123,8 +118,6 @@ fn postponed(error: &impl std::fmt::Display) {
     tracing::warn!(target: LOG_TARGET, %error, "the redb file was not compacted; that is retried after more removals and at the next start");
 }
 
-/// A leaf page has two offsets per record.
-const OFFSET_BYTES: u64 = 8;
 /// A file may be this many times the size of its records, plus the slack.
 const FILE_RATIO_MAX: u64 = 3;
 const SLACK_BYTES: u64 = 2 << 20;

@@ -15,14 +15,18 @@ use std::io;
 use quorate_core::StoreId;
 use redb::{Database, Error, ReadTransaction, ReadableTable, TableDefinition, TableError, WriteTransaction};
 
-use super::compaction::Compaction;
 use crate::Write;
 
-/// The total [sizes](Compaction::size) of the records that a batch has stored, and of those that it has replaced or removed.
+/// The total [sizes](size) of the records that a batch has stored, and of those that it has replaced or removed.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Sizes {
     pub(super) stored: u64,
     pub(super) removed: u64,
+}
+
+/// The bytes that a record needs in the file.
+fn size(key: &[u8], record: &[u8]) -> u64 {
+    (size_of::<u32>() + key.len() + record.len()) as u64 + OFFSET_BYTES
 }
 
 /// Writes a batch to `records` and `states`.
@@ -41,8 +45,8 @@ pub(super) fn apply(transaction: &WriteTransaction, batch: &[Write]) -> Result<S
                     Some(record) => records.insert(place, &record[..])?,
                     None => records.remove(place)?,
                 };
-                sizes.stored += record.as_ref().map_or(0, |record| Compaction::size(&key.bytes, record));
-                sizes.removed += old.map_or(0, |old| Compaction::size(&key.bytes, old.value()));
+                sizes.stored += record.as_ref().map_or(0, |record| size(&key.bytes, record));
+                sizes.removed += old.map_or(0, |old| size(&key.bytes, old.value()));
             }
             Write::State { name, value } => drop(states.insert(name.0, &value[..])?),
         }
@@ -128,6 +132,9 @@ fn copy<K: redb::Key, V: redb::Value>(
     }
     Ok(())
 }
+
+/// A leaf page has two offsets per record.
+pub(super) const OFFSET_BYTES: u64 = 8;
 
 /// Sorted by keyspace, then by key.
 pub(super) const RECORDS: TableDefinition<(u32, &[u8]), &[u8]> = TableDefinition::new("records");
