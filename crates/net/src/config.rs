@@ -97,7 +97,9 @@ pub struct EndpointConfig {
     /// On Unix, clients are also refused [near the open file limit](crate::manual::operations#file-descriptors), so that
     /// the process's files and peers have descriptors.
     pub connections_max: usize,
-    /// Maximum incoming handshakes in progress. At the limit, a new connection evicts a random one. Default: 64.
+    /// Maximum incoming handshakes in progress. Default: 64.
+    ///
+    /// At the limit, new connections wait until a handshake ends or [stalls](crate::manual::operations#bursts-of-connections).
     ///
     /// At most 8 of them use the descriptors that are reserved below the open file limit.
     pub handshakes_max: usize,

@@ -1,6 +1,7 @@
 //! The task that accepts connections and runs their handshakes.
 
 mod arrive;
+mod handshakes;
 mod headroom;
 mod places;
 
@@ -17,6 +18,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tracing::Instrument;
 
 use self::arrive::{Arrived, Arriving};
+use self::handshakes::HandshakeLimit;
 use self::headroom::Headroom;
 use self::places::Places;
 use crate::frame::{Class, Invitation};
@@ -32,9 +34,9 @@ pub(crate) struct Listener {
     closing: watch::Receiver<bool>,
     /// Connections whose handshake isn't done.
     handshakes: JoinSet<Option<Arrived>>,
-    arrivals: Vec<AbortHandle>,
+    arrivals: HandshakeLimit,
     /// The arrivals that hold a reserved descriptor.
-    in_reserve: Vec<AbortHandle>,
+    in_reserve: HandshakeLimit,
     /// The latest of those to be evicted. It keeps its descriptor until its task has ended.
     evicted: Option<AbortHandle>,
     connections: JoinSet<()>,
@@ -74,12 +76,14 @@ impl Listener {
     pub(crate) fn new(shared: Arc<Shared>, closing: watch::Receiver<bool>) -> Self {
         let places = Arc::new(Places::new(shared.config.connections_max));
         let rng = shared.fork_rng();
+        let arrivals = HandshakeLimit::new(shared.config.handshakes_max, shared.config.handshake_timeout);
+        let in_reserve = HandshakeLimit::new(IN_RESERVE_MAX, shared.config.handshake_timeout);
         Self {
             shared,
             closing,
             handshakes: JoinSet::new(),
-            arrivals: Vec::new(),
-            in_reserve: Vec::new(),
+            arrivals,
+            in_reserve,
             evicted: None,
             connections: JoinSet::new(),
             newest: BTreeMap::new(),
@@ -98,7 +102,9 @@ impl Listener {
         let mut failing =
             Failing { resume: None, warnings: Throttle::default(), reporter: self.shared.reporter.clone() };
         loop {
-            let may_accept = self.evicted.as_ref().is_none_or(AbortHandle::is_finished);
+            let paused_until = self.arrivals.paused_until().max(self.in_reserve.paused_until());
+            let has_room = paused_until.is_none();
+            let may_accept = has_room && self.evicted.as_ref().is_none_or(AbortHandle::is_finished);
             tokio::select! {
                 biased;
                 () = closed(&mut closing) => break,
@@ -108,6 +114,10 @@ impl Listener {
                     }
                 }
                 Some(_) = self.connections.join_next() => {}
+                // A peer's invitation must not wait behind the listen backlog.
+                Some((node, invitation)) = invited.recv(), if has_room => {
+                    self.welcome(Headroom::Whole, |arriving| arriving.reverse(node, invitation));
+                }
                 accepted = failing.accept(&*acceptor), if may_accept => match accepted {
                     Ok(accepted) => {
                         failing.recover();
@@ -116,9 +126,7 @@ impl Listener {
                     Err(error) => failing.note(&error),
                 },
                 () = failing.quiet() => failing.recover(),
-                Some((node, invitation)) = invited.recv() => {
-                    self.welcome(Headroom::Whole, |arriving| arriving.reverse(node, invitation));
-                }
+                () = sleep_until_some(paused_until) => {}
             }
         }
         drop(acceptor);
@@ -126,20 +134,17 @@ impl Listener {
         while self.connections.join_next().await.is_some() {}
     }
 
-    /// Starts a handshake, evicting a random one at the limit. Evicting the oldest would let a connection flood starve
-    /// all others.
+    /// Starts a handshake. At a limit, that evicts another.
     fn welcome<F>(&mut self, headroom: Headroom, handshake: impl FnOnce(Arriving) -> F)
     where
         F: Future<Output = Option<Arrived>> + Send + 'static,
     {
-        evict(&mut self.arrivals, self.shared.config.handshakes_max, &mut self.rng);
         let arriving = Arriving::new(self.shared.clone(), self.places.clone(), headroom);
         let task = self.handshakes.spawn(handshake(arriving));
         if headroom < Headroom::Whole {
-            self.evicted = evict(&mut self.in_reserve, IN_RESERVE_MAX, &mut self.rng);
-            self.in_reserve.push(task.clone());
+            self.evicted = self.in_reserve.insert(task.clone(), &mut self.rng);
         }
-        self.arrivals.push(task);
+        self.arrivals.insert(task, &mut self.rng);
     }
 
     /// Serves an established connection. It replaces the previous one and those of earlier incarnations, and starts
@@ -220,12 +225,6 @@ impl Listener {
     }
 }
 
-/// Aborts and returns a random task if `max` are running.
-fn evict(tasks: &mut Vec<AbortHandle>, max: usize, rng: &mut Rng) -> Option<AbortHandle> {
-    tasks.retain(|task| !task.is_finished());
-    (tasks.len() >= max).then(|| tasks.swap_remove(rng.index(tasks.len()))).inspect(AbortHandle::abort)
-}
-
 /// Backoff after accept errors, which usually mean that file descriptors are exhausted.
 struct Failing {
     resume: Option<Instant>,
@@ -243,10 +242,7 @@ impl Failing {
 
     /// Waits until the errors have ceased. An unready node may get no connection that would prove it.
     async fn quiet(&self) {
-        match self.resume {
-            Some(resume) => sleep_until(resume + ACCEPT_QUIET).await,
-            None => std::future::pending().await,
-        }
+        sleep_until_some(self.resume.map(|resume| resume + ACCEPT_QUIET)).await;
     }
 
     fn recover(&mut self) {
@@ -263,6 +259,14 @@ impl Failing {
         if self.warnings.is_due() {
             tracing::warn!(%error, "cannot accept connections, retrying; check the open file limit");
         }
+    }
+}
+
+/// Without a deadline, it never returns.
+async fn sleep_until_some(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => sleep_until(deadline).await,
+        None => std::future::pending().await,
     }
 }
 

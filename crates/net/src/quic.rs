@@ -79,8 +79,8 @@ pub struct QuicConfig {
     /// Number of pending handshakes at which clients must validate their address with a stateless Retry, costing one
     /// round trip. Zero always requires it. Default: 32.
     ///
-    /// Keep it below [`handshakes_max`](crate::EndpointConfig::handshakes_max), where the endpoint starts evicting
-    /// handshakes.
+    /// Keep it below [`handshakes_max`](crate::EndpointConfig::handshakes_max), where the endpoint stops
+    /// accepting.
     pub unproven_max: usize,
 }
 

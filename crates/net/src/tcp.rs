@@ -32,6 +32,7 @@ impl Tcp {
     /// An I/O error if the address is invalid, in use, not local or not permitted.
     pub async fn bind(address: &str) -> io::Result<TcpAcceptor> {
         let listener = TcpListener::bind(&*lookup(address).await?).await?;
+        SockRef::from(&listener).listen(BACKLOG)?;
         let address = listener.local_addr()?;
         Ok(TcpAcceptor { listener, address })
     }
@@ -84,6 +85,9 @@ fn tuned(stream: TcpStream) -> io::Result<Stream> {
     Ok(Stream::from_halves(reader, writer).resolved_to(resolved))
 }
 
+/// Connections wait here while the endpoint is at its handshake limit. Tokio's 128 would make a further one repeat its SYN
+/// after a second. The system may cap it.
+const BACKLOG: i32 = 1024;
 /// Both the idle time before the first probe and the pause between probes.
 const KEEPALIVE: Duration = Duration::from_secs(5);
 /// The limit on unsent bytes in the kernel's buffer.

@@ -13,6 +13,7 @@ use quorate_core::{BootId, NodeId, Outcome};
 use quorate_net::{Accepted, Acceptor, Endpoint, Handle};
 use quorate_test_support::warnings::Warnings;
 use quorate_transport::{CallError, Lane, Message, PeerEvent, PeerEvents, Reason, Refusal, Transport};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 fn start(lines: &Lines, boot: u64, address: &str) -> Endpoint {
@@ -141,6 +142,53 @@ async fn a_sustained_connection_flood_locks_out_no_peer() {
         () = lines.flood("two", b"", Duration::from_millis(1)) => {}
         () = echoed(&one, TWO, "let in") => {}
     }
+}
+
+/// Starts 120 distant nodes together, each of which calls node 2. Checks that each has dialled once.
+async fn connect_together(lines: &Lines) {
+    let dialled = lines.dialled().len();
+    let mut calls = JoinSet::new();
+    for node in 100..220 {
+        let far = WithLatency(lines.clone(), Duration::from_millis(40));
+        let client = builder_with(NodeId::new(node), config()).start_client(far);
+        let client = client.expect("the configuration is valid");
+        client.set_peer(TWO, "two");
+        calls.spawn(async move { client.call(TWO, Message::new(PROTOCOL, "hi")).await.map(|_| client) });
+    }
+    let results = soon(calls.join_all()).await;
+    assert_eq!(results.iter().filter(|result| result.is_err()).count(), 0);
+    assert_eq!(lines.dialled().len() - dialled, 120);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_burst_of_clients_waits_at_the_handshake_limit_and_evicts_only_silent_connections() {
+    for silent in [0, 10, 64] {
+        let lines = Lines::default();
+        let two = start_as(&lines, TWO, 2, "two");
+        let (_echo, _registered) = Echo::register(&two);
+        let _silent = Vec::from_iter((0..silent).map(|_| lines.dial("two").expect("two listens")));
+        connect_together(&lines).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_peer_gets_through_a_flood_that_began_before_it_and_a_later_burst_waits_again() {
+    let lines = Lines::default();
+    let two = start_as(&lines, TWO, 2, "two");
+    let (_echo, _registered) = Echo::register(&two);
+    let far = WithLatency(lines.clone(), Duration::from_millis(20));
+    let one = builder_with(ONE, config()).start_client(far).expect("the configuration is valid");
+    let connecting = async {
+        sleep(Duration::from_secs(3)).await;
+        one.set_peer(TWO, "two");
+        timeout(Duration::from_secs(1), echoed(&one, TWO, "let in")).await.expect("the backlog is short");
+    };
+    tokio::select! {
+        () = lines.flood("two", b"", Duration::from_millis(2)) => {}
+        () = connecting => {}
+    }
+    sleep(config().handshake_timeout).await;
+    connect_together(&lines).await;
 }
 
 /// A listener with this connection limit, and a peer that takes the first slot.

@@ -247,6 +247,7 @@ async fn a_silent_client_is_closed_after_the_handshake_timeout() {
 }
 
 #[tokio::test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 async fn silent_clients_lock_nobody_out() {
     let mut narrow = patient();
     narrow.handshakes_max = 4;
