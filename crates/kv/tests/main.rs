@@ -18,6 +18,7 @@ mod locks;
 mod model;
 #[cfg(unix)]
 mod processes;
+mod redeployments;
 mod restores;
 mod scans;
 #[cfg(unix)]

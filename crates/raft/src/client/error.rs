@@ -20,8 +20,11 @@ pub enum ClientError {
     Indeterminate(String),
     /// Not done: the server refused the request, and would refuse it again.
     ///
-    /// A call that has used up its timeout also ends with this error in two cases. Either no server accepts the client's
-    /// credential and most refuse it. Or no server has ever served this client's group, and they serve other groups.
+    /// A call that has used up its timeout also ends with this error in three cases:
+    ///
+    /// - No server accepts the client's credential or cluster name, and most refuse it.
+    /// - Most servers belong to another cluster, as after a redeployment on empty disks.
+    /// - No server has ever served this client's group, and they serve other groups.
     #[error("not done: {0}")]
     Refused(String),
     /// Not done: the request or its answer exceeds a size limit.

@@ -4,7 +4,7 @@ mod pinned;
 mod search;
 mod successor;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -55,8 +55,11 @@ struct State {
     /// The search in progress, and its number.
     search: Option<WeakShared<BoxFuture<'static, Found>>>,
     searches: u64,
-    /// Why most servers did not accept the credential in the last search, if none did.
+    /// Why most servers did not accept the credential or the cluster name in the last search, if none did.
     refusal: Option<String>,
+    /// The servers whose latest answer was that of another cluster, by [name](Servers::name_of). An answer from a working own
+    /// cluster clears it.
+    taken_over: BTreeSet<String>,
 }
 
 impl State {
@@ -67,6 +70,13 @@ impl State {
         self.address = address.or_else(|| self.members.get(&node).cloned());
         *self.current.insert(Choice { node, turn: self.turn })
     }
+}
+
+/// What an answer shows about its server. One that is still starting may belong to any cluster.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum AnsweredBy {
+    OtherCluster,
+    NoOtherCluster,
 }
 
 /// The server to call, from [`Servers::current`].
@@ -179,10 +189,56 @@ impl Servers {
         Ok(state.current.unwrap_or_else(|| state.choose(node, None)))
     }
 
-    /// Why the servers refuse this client's credential, if the last search found none that accepts it and most of them refused.
+    /// Why a further call would fail too: most servers refuse this client's credential, or belong to another cluster.
+    ///
+    /// Fewer may be addresses that another deployment has taken over during an outage.
     #[doc(hidden)]
     pub fn refusal(&self) -> Option<String> {
-        self.lock().refusal.clone()
+        let state = self.lock();
+        if state.refusal.is_some() {
+            return state.refusal.clone();
+        }
+        let follows_replacement = state.foreign.is_some();
+        let named = self.named(&state);
+        let taken_over = named.iter().filter(|name| state.taken_over.contains(*name)).count();
+        let is_replaced = !follows_replacement && 2 * taken_over > named.len();
+        is_replaced.then(|| {
+            format!(
+                "{taken_over} of {} servers belong to another cluster than this client uses, as after a redeployment on \
+                 empty disks; to use that one, create a new client",
+                named.len()
+            )
+        })
+    }
+
+    /// Records whether a server has answered as a member of another cluster.
+    pub(super) fn record_answer(&self, node: NodeId, cluster: AnsweredBy) {
+        let mut state = self.lock();
+        if cluster == AnsweredBy::NoOtherCluster && state.taken_over.is_empty() {
+            return;
+        }
+        let Some(name) = self.name_of(node, &state) else { return };
+        // Each name that has left the seed would otherwise stay.
+        let named = self.named(&state);
+        state.taken_over.retain(|other| *other != name && named.contains(other));
+        if cluster == AnsweredBy::OtherCluster {
+            state.taken_over.insert(name);
+        }
+    }
+
+    /// The names of the servers that the user has given: the seeds' addresses, or the listed IDs.
+    fn named(&self, state: &State) -> Vec<String> {
+        let listed = self.listed.iter().map(|(id, _)| id.to_string());
+        state.resolved.iter().cloned().chain(listed).collect()
+    }
+
+    /// A server's ID if the servers are listed, and otherwise its address. Only that of the chosen server is known.
+    fn name_of(&self, node: NodeId, state: &State) -> Option<String> {
+        if self.seeds.is_empty() {
+            return Some(node.to_string());
+        }
+        let is_chosen = state.current.is_some_and(|choice| choice.node == node);
+        if is_chosen { state.address.clone() } else { None }
     }
 
     /// What [`current`](Self::current) returns if it need not search.
@@ -240,6 +296,7 @@ impl Servers {
     pub(super) fn met_own_cluster(&self) {
         let state = &mut *self.lock();
         state.successor = None;
+        state.taken_over.clear();
         if let Some(foreign) = &mut state.foreign {
             foreign.clear();
         }

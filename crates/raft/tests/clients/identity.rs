@@ -34,7 +34,7 @@ async fn another_cluster_at_the_same_addresses_gets_no_call() {
     let transfer = admin.transfer_leadership(cluster.leader().await % 3 + 1);
     for error in [client.propose(1u64).await.err(), client.query(0).await.err(), transfer.await.err()] {
         assert!(
-            matches!(&error, Some(ClientError::Unavailable(why)) if why.contains("another cluster")),
+            matches!(&error, Some(ClientError::Refused(why)) if why.contains("another cluster")),
             "{error:?}"
         );
     }

@@ -16,8 +16,8 @@ use quorate_driver::Handle;
 use quorate_transport::{Body, CallError, Message, Status, StatusCode};
 use tokio::time::Instant;
 
-use super::Servers;
 use super::search::{RESOLVE_MAX, resolve};
+use super::{AnsweredBy, Servers};
 use crate::client::exchange::other_cluster;
 use crate::client::protocol::{Code, Expected, Failure};
 use crate::node::driver::Request;
@@ -116,6 +116,7 @@ impl Servers {
             // A concurrent first call has reached another cluster.
             Some((DONE, ..)) => StatusCode::Failed,
             Some((OTHER_CLUSTER, theirs, body)) => {
+                self.record_answer(node, AnsweredBy::OtherCluster);
                 if let Some(theirs) =
                     theirs.filter(|theirs| self.is_replaced_by(*theirs, body[..] == [1], node) == Some(true))
                 {
@@ -125,6 +126,7 @@ impl Servers {
                 StatusCode::Rejected
             }
             Some((kind @ (REJECTED | SUCCESSOR), _, reason)) => {
+                self.record_answer(node, AnsweredBy::NoOtherCluster);
                 if kind == SUCCESSOR {
                     self.met_successor(node);
                 }
@@ -142,8 +144,7 @@ impl Servers {
     /// out, and so does a server that has just formed it. Then most of the servers that the seeds or the list name are enough.
     fn is_replaced_by(&self, instance: Instance, has_formed: bool, node: NodeId) -> Option<bool> {
         let mut state = self.lock();
-        let mut named = state.resolved.clone();
-        named.extend(self.listed.iter().map(|(id, _)| id.to_string()));
+        let named = self.named(&state);
         let turn = state.current.filter(|choice| choice.node == node)?.turn;
         let server = state.address.clone().unwrap_or_else(|| node.to_string());
         let foreign = state.foreign.as_mut()?;

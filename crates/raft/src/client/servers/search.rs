@@ -26,7 +26,7 @@ pub(super) struct Search {
 pub(super) struct Found {
     pub(super) resolved: Vec<String>,
     pub(super) server: Result<(NodeId, String), Arc<AddressError>>,
-    /// Set if there is no server, and more than half of the addresses have refused the credential.
+    /// Set if there is no server, and more than half of the addresses have refused the credential or the cluster name.
     pub(super) refusal: Option<String>,
 }
 
@@ -79,7 +79,7 @@ pub(super) async fn resolve(
     (Vec::from_iter(addresses), failure)
 }
 
-/// Dials in order. An attempt that is slow continues beside the next. Each failed authentication is added to `refusals`.
+/// Dials in order. An attempt that is slow continues beside the next. Each refused credential or cluster name is added to `refusals`.
 async fn dial(
     transport: &dyn Transport,
     addresses: Vec<String>,
@@ -93,8 +93,10 @@ async fn dial(
             attempts.push(async { transport.dial(&address).await.map(|node| (node, address)) });
         }
         let ended = timeout(STAGGER, attempts.next()).await;
-        if let Ok(Some(Err(error @ AddressError::Refused { refusal: Refusal::Untrusted(_), .. }))) = &ended {
-            refusals.push(error.to_string());
+        if let Ok(Some(Err(error @ AddressError::Refused { refusal, .. }))) = &ended {
+            if matches!(refusal, Refusal::Untrusted(_) | Refusal::WrongCluster { .. }) {
+                refusals.push(error.to_string());
+            }
         }
         match ended {
             Ok(Some(Ok(server))) => return Ok(server),

@@ -21,7 +21,8 @@ use crate::{Error, Kv, Revision};
 
 /// This process's part in a [`Job`]. It stops at [`Handle::shutdown`], or when all its clones have been dropped.
 ///
-/// It waits through outages of the store. It stops with [`Stop::Failed`] if the store has stopped or refuses its credential.
+/// It waits through outages of the store. It stops with [`Stop::Failed`] if the store has stopped, refuses its credential, or was
+/// replaced by another cluster.
 #[derive(Clone, Debug)]
 pub struct Runner {
     observer: Observer<JobStatus, JobEvent>,
@@ -128,7 +129,11 @@ impl Worker {
             };
             match acquired {
                 Ok(lock) => self.hold(lock, &mut backoff).await,
-                Err(error @ Error::Client(ClientError::Closed | ClientError::Denied(_))) => {
+                Err(
+                    error @ Error::Client(
+                        ClientError::Closed | ClientError::Denied(_) | ClientError::Refused(_),
+                    ),
+                ) => {
                     return Err(error);
                 }
                 Err(error) => self.pause_after(failed(error), &mut backoff).await,
