@@ -78,6 +78,12 @@
 //!
 //! The channel must also keep clients from reading the members' frames.
 //!
+//! # Failures
+//!
+//! A failed send or a lost frame ends the connection to that peer, and fails the calls on it. The node starts a new
+//! handshake at once, and new messages wait for it. If a send of that handshake fails too, messages are refused until there is
+//! a connection. The node repeats the handshake after 4 ms, and doubles that pause up to a sixth of [`Config::loss_timeout`].
+//!
 //! # Cost
 //!
 //! Messages that are queued while a frame is being sent share the next frame, so a slow send limits the bytes per second
@@ -100,6 +106,7 @@ mod outbox;
 mod peer;
 mod probe;
 mod reader;
+mod retries;
 mod suspended;
 mod turns;
 

@@ -5,6 +5,7 @@ mod batches;
 mod bus;
 mod clients;
 mod frozen;
+mod outages;
 
 use std::collections::BTreeMap;
 use std::error::Error;

@@ -26,7 +26,7 @@ pub trait Publisher: Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// An error is logged and ends the connection to that node. The transport keeps trying to reconnect.
+    /// An error is logged and ends the connection to that node. The transport [reconnects](super#failures) at once.
     async fn publish(&self, address: &str, frame: Bytes) -> Result<(), Box<dyn Error + Send + Sync>>;
 }
 
@@ -55,8 +55,8 @@ pub trait Sender: Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// An error is logged and ends the connection to that node, unless the frame is a probe. The transport keeps trying to
-    /// reconnect.
+    /// An error is logged and ends the connection to that node, unless the frame is a probe. The transport
+    /// [reconnects](super#failures) at once.
     async fn send(&self, to: NodeId, frame: Bytes) -> Result<(), Box<dyn Error + Send + Sync>>;
 }
 

@@ -9,7 +9,7 @@ use quorate_core::{BootId, NodeId};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, broadcast};
 use tokio::task::coop::consume_budget;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 use tracing::warn;
 
 use super::Config;
@@ -304,7 +304,10 @@ impl Node {
             });
             let Some(next) = next else { return };
             let Some(outgoing) = next else {
-                wake.notified().await;
+                match self.with_peer(to, |peer| peer.next_retry()).flatten() {
+                    Some(retry) => _ = timeout_at(retry, wake.notified()).await,
+                    None => wake.notified().await,
+                }
                 busy_since = Instant::now();
                 continue;
             };
@@ -320,10 +323,7 @@ impl Node {
                     if failures.is_power_of_two() {
                         warn!(node = %self.context.local.node, peer = %to, failures, "{error}; reconnecting");
                     }
-                    self.with_peer(to, |peer| {
-                        peer.lose(Reason::Disconnected);
-                        peer.last_error = Some(error);
-                    });
+                    self.with_peer(to, |peer| peer.record_failed_send(error));
                 }
             }
             consume_budget().await;

@@ -8,11 +8,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use quorate_core::NodeId;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use super::Config;
 use super::connection::{Arrival, Connection, Remote, Reply, Task};
 use super::frame::{End, Fragment, Frame, Header, Probe};
 use super::probe::Prober;
+use super::retries::Retries;
 use crate::{Access, Message, NodeIdentity, PeerEvent, PeerEventSender, Reason, SendError};
 
 /// What the peers of a node share.
@@ -70,6 +72,9 @@ pub(super) struct Peer {
     silence: u32,
     /// The end to ping next.
     ping: Option<End>,
+    /// Set from a broken connection or a failed send until the peer has acknowledged data on a new connection. A channel
+    /// that carries only handshakes therefore does not restart the backoff.
+    retries: Option<Retries>,
     /// Whether the last frame was a ping.
     has_pinged: bool,
     owes_pong: bool,
@@ -103,6 +108,7 @@ impl Peer {
             local,
             silence: 0,
             ping: Some(End { node, ..End::default() }),
+            retries: None,
             has_pinged: false,
             owes_pong: false,
             owes_confirmation: false,
@@ -180,7 +186,27 @@ impl Peer {
         self.prober.record_disconnect();
     }
 
+    /// After the first failure, new messages wait for a handshake that starts at once. After a further one, they are refused.
+    pub(super) fn record_failed_send(&mut self, error: String) {
+        self.last_error = Some(error);
+        if self.retries.is_none() && !self.is_lost() {
+            self.reconnect(Reason::Disconnected);
+        } else {
+            self.lose(Reason::Disconnected);
+            self.start_retries();
+        }
+    }
+
+    /// When the writer must call [`next_frame`](Self::next_frame) although nothing wakes it.
+    pub(super) fn next_retry(&self) -> Option<Instant> {
+        self.retries.as_ref()?.next()
+    }
+
     pub(super) fn next_frame(&mut self) -> Option<Outgoing> {
+        let is_retry_due = self.retries.as_mut().is_some_and(Retries::take_due);
+        if is_retry_due && self.connection.remote.is_none() {
+            self.ping.get_or_insert(self.remote());
+        }
         if let Some(probe) = self.next_probe() {
             // A probe may be lost, so the pong and the acknowledgement that are owed remain so.
             let header = Header { probe: Some(probe), ..self.header(self.connection.sent) };
@@ -274,6 +300,9 @@ impl Peer {
             self.ping = None;
         }
         self.silence = 0;
+        if header.ack > 0 {
+            self.retries = None;
+        }
         self.owes_pong |= header.is_ping;
         match header.probe {
             Some(Probe::Request { .. }) => self.owes_confirmation = true,
@@ -289,12 +318,18 @@ impl Peer {
         }
     }
 
-    /// Drops the connection to a peer that is alive. New messages wait for the next one.
+    /// Drops the connection to a peer that may be alive. New messages wait for the next one.
     fn reconnect(&mut self, why: Reason) {
         tracing::info!(node = %self.local.node, peer = %self.node, %why, "connection reset; reconnecting");
         self.lose(why);
         self.silence = 0;
         self.ping = Some(self.remote());
+        self.start_retries();
+    }
+
+    fn start_retries(&mut self) {
+        let heartbeat_interval = self.context.config.loss_timeout / TICKS_PER_TIMEOUT;
+        self.retries.get_or_insert_with(|| Retries::start(heartbeat_interval));
     }
 
     /// Clients cause no events, because nothing can be sent to them.

@@ -30,8 +30,12 @@ pub(super) struct Bus {
 struct Topics {
     inboxes: BTreeMap<String, mpsc::UnboundedSender<Delivery>>,
     filter: Option<Box<dyn FnMut(Bytes) -> Option<Bytes> + Send>>,
+    outage: Option<Outage>,
     boots: u64,
 }
+
+/// Whether the send of a frame fails.
+type Outage = Box<dyn FnMut(&Bytes) -> bool + Send>;
 
 struct Delivery {
     frame: Bytes,
@@ -73,8 +77,16 @@ impl Bus {
 
     /// A fixture of nodes that route by address.
     pub(super) fn members(self, count: usize) -> impl Cluster {
+        self.members_with(count, |_| {})
+    }
+
+    pub(super) fn members_with(
+        self,
+        count: usize,
+        adjust: impl Fn(&mut Config) + Send + Sync + 'static,
+    ) -> impl Cluster {
         Members::start(count, move |index| {
-            let node = self.start_at(&format!("host-{index}"), NodeId::new(index as u64), |_| {});
+            let node = self.start_at(&format!("host-{index}"), NodeId::new(index as u64), &adjust);
             for peer in 0..count {
                 node.set_peer_address(NodeId::new(peer as u64), &format!("host-{peer}")).expect("an address");
             }
@@ -91,6 +103,11 @@ impl Bus {
     /// Lets `filter` change or drop each frame.
     pub(super) fn filter(&self, filter: impl FnMut(Bytes) -> Option<Bytes> + Send + 'static) {
         locked(&self.topics).filter = Some(Box::new(filter));
+    }
+
+    /// Fails the send of each frame for which `fails` is true.
+    pub(super) fn fail_if(&self, fails: impl FnMut(&Bytes) -> bool + Send + 'static) {
+        locked(&self.topics).outage = Some(Box::new(fails));
     }
 
     fn config(&self, node: NodeId, adjust: impl FnOnce(&mut Config)) -> Config {
@@ -113,6 +130,9 @@ impl Publisher for Bus {
             sleep(self.delay).await;
         }
         let mut topics = locked(&self.topics);
+        if topics.outage.as_mut().is_some_and(|fails| fails(&frame)) {
+            return Err("the broker is down".into());
+        }
         let frame = match &mut topics.filter {
             Some(filter) => filter(frame),
             None => Some(frame),
