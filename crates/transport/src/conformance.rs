@@ -30,9 +30,13 @@
 //! - The kit sees a queue's byte limit from outside. The limit must be under 1 GiB, and low enough that the largest
 //!   bodies reach it before the message limit. A queue of the largest bodies that holds at most 16 MiB always passes.
 //! - Clause 23 is broken if a burst of 512 small messages takes longer than both 2 s and ten round trips, three times in a row.
-//! - The kit tests the contract, and does not run the protocols. Raft's timeouts must still suit the network's round trip.
+//! - A run first [measures the bandwidth](Report::bandwidth), and its time limits allow each transfer twice the time that it
+//!   needs at that rate. The cases move about 40 MB, so they take minutes on a slow network unless Tokio's clock is paused.
+//! - The kit tests the contract, and does not run the protocols. Raft's timeouts must still suit the network's round trip, and
+//!   the application's commands and snapshots its bandwidth.
 
 mod addresses;
+mod bandwidth;
 mod bodies;
 mod calls;
 mod delivery;
@@ -60,6 +64,7 @@ use async_trait::async_trait;
 
 use crate::Transport;
 
+use self::bandwidth::{Bandwidth, allowance};
 pub use self::members::Members;
 pub use self::report::{CaseOutcome, Report, clause};
 use self::tracked::Tracked;
@@ -125,7 +130,7 @@ pub enum Revision {
 
 /// Runs the cases of a revision, each on a new cluster.
 ///
-/// `start` receives the number of nodes to create. A case fails after 60 s of Tokio time, or later if
+/// `start` receives the number of nodes to create. A case fails after 60 s of Tokio time, or later if the network is slow or
 /// [`Cluster::loss_detection`] exceeds its default. The runtime needs its timer enabled and may be single-threaded.
 /// For in-process transports, Tokio's paused clock removes the waits.
 pub async fn run_revision<S, F, C>(revision: Revision, start: S) -> Report
@@ -173,9 +178,11 @@ where
     F: Future<Output = C>,
     C: Cluster + 'static,
 {
-    let mut report = Report::default();
+    let bandwidth = Bandwidth::measure(&start(NODES).await).await;
+    let mut report = Report::new(bandwidth);
     for case in all().into_iter().filter(|case| chosen(case)) {
-        if let Some(outcome) = case.run(Box::new(start(NODES).await)).await {
+        let cluster = Box::new(start(NODES).await);
+        if let Some(outcome) = Bandwidth::scope(bandwidth, case.run(cluster)).await {
             report.add(outcome);
         }
     }
@@ -219,7 +226,7 @@ impl Case {
     async fn run(self, cluster: Box<dyn Cluster>) -> Option<CaseOutcome> {
         let mut cluster = Tracked::new(cluster);
         let slower = cluster.loss_detection().saturating_sub(steps::HANG);
-        let limit = CASE_MAX.saturating_add(slower.saturating_mul(LOSSES_MAX));
+        let limit = (CASE_MAX + allowance(CASE_BYTES_MAX)).saturating_add(slower.saturating_mul(LOSSES_MAX));
         let verdict = tokio::time::timeout(limit, (self.body)(&mut cluster)).await;
         let verdict = verdict.unwrap_or_else(|_| Err(format!("timed out after {limit:?}").into()));
         let (breach, not_applicable) = match verdict {
@@ -303,5 +310,7 @@ impl<T, E: fmt::Debug> During<T> for Result<T, E> {
 const NODES: usize = 3;
 const BREACH_CHARS_MAX: usize = 300;
 const CASE_MAX: Duration = Duration::from_secs(60);
+/// What the largest case transfers: a request and a response of 4 MiB.
+const CASE_BYTES_MAX: usize = 8 << 20;
 /// How often one case may wait for a loss to be detected.
 const LOSSES_MAX: u32 = 10;

@@ -59,6 +59,15 @@ impl Ask {
         Message::new(PROTOCOL, body).on_channel(number << 8 | self as u64)
     }
 
+    /// The most bytes that the response to a request has, apart from the text of a status.
+    pub(super) fn response_len(request: &Message) -> usize {
+        if Self::Sized.is_asked(request.channel) {
+            number_in(request.channel) as usize
+        } else {
+            request.body.len()
+        }
+    }
+
     fn is_asked(self, channel: u64) -> bool {
         channel & 0xff == self as u64
     }
@@ -66,7 +75,11 @@ impl Ask {
 
 /// The number of a message that [`Ask::message`] made.
 pub(super) fn number(incoming: &Incoming) -> u64 {
-    (incoming.channel & 0xffff_ffff) >> 8
+    number_in(incoming.channel)
+}
+
+fn number_in(channel: u64) -> u64 {
+    (channel & 0xffff_ffff) >> 8
 }
 
 /// A numbered one-way message on a lane, whose number names its lane as well.

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use quorate_core::NodeId;
 use tokio::time::Instant;
 
+use super::bandwidth::allowance;
 use super::handlers::{Ask, Holder, Recorder, numbered, numbered_parts, register};
 use super::steps::{HANG, Refused, collect, fill, pair, poll_once, reach, rest};
 use super::{Case, Cluster, Stop, Verdict, cases, ensure};
@@ -114,8 +115,10 @@ async fn a_full_queue_takes_messages_again(cluster: &mut dyn Cluster) -> Verdict
     let _registered = register(&*two, holder)?;
     fill_lane(&one, to, Lane::Normal, long_body(&one), MESSAGES_MAX)?;
     drop(hold);
-    for _ in 0..2000 {
-        tokio::time::sleep(Duration::from_millis(2)).await;
+    // The queue has room once its first message has left.
+    let pause = Duration::from_millis(2) + allowance(long_body(&one).len()) / DRAIN_TRIES;
+    for _ in 0..DRAIN_TRIES {
+        tokio::time::sleep(pause).await;
         if one.try_send(to, numbered(0, Lane::Normal)).is_ok() {
             return Ok(());
         }
@@ -236,5 +239,7 @@ const MESSAGES_MAX: usize = 40_000;
 const QUEUE_BYTES_MAX: usize = 1 << 30;
 /// A queue that stops below this needs no separate byte limit.
 const QUEUE_BYTES_HARMLESS: usize = 16 << 20;
+/// How often to offer a message to a queue that was full.
+const DRAIN_TRIES: u32 = 2000;
 /// The minimum number of times that a control message is sent behind others.
 const ROUNDS: u64 = 6;

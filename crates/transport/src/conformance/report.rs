@@ -4,16 +4,19 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use super::Revision;
+use super::bandwidth::Bandwidth;
 use super::workload::{CannotCarry, Workload};
 
 /// The results of a conformance run.
 ///
 /// `Display` prints one line per case, starting with `kept` (passed), `BROKEN` (failed) or `n/a` (skipped). After a run of
-/// [`Revision::V2`] or later, it ends with one line per [`Workload`], starting with `carries` or `CANNOT carry`.
+/// [`Revision::V2`] or later, it ends with the measured [bandwidth](Self::bandwidth) and one line per [`Workload`], starting
+/// with `carries` or `CANNOT carry`.
 #[derive(Clone, Debug, Default)]
 #[must_use = "call `assert_kept` or inspect the report"]
 pub struct Report {
     outcomes: Vec<CaseOutcome>,
+    bandwidth: Option<Bandwidth>,
 }
 
 /// The result of one case: passed, failed or not applicable.
@@ -39,6 +42,10 @@ impl CaseOutcome {
 }
 
 impl Report {
+    pub(super) fn new(bandwidth: Option<Bandwidth>) -> Self {
+        Self { outcomes: Vec::new(), bandwidth }
+    }
+
     pub(super) fn add(&mut self, outcome: CaseOutcome) {
         self.outcomes.push(outcome);
     }
@@ -46,6 +53,15 @@ impl Report {
     /// Returns all results, ordered by clause.
     pub fn outcomes(&self) -> &[CaseOutcome] {
         &self.outcomes
+    }
+
+    /// Returns the bytes per second that one node has sent to another, in one request of at most 1 MiB.
+    ///
+    /// The time includes a round trip, so a fast network carries more. It is `None` if the request failed, or took no time on a
+    /// paused clock.
+    #[doc(alias = "throughput")]
+    pub fn bandwidth(&self) -> Option<u64> {
+        self.bandwidth.map(|bandwidth| bandwidth.0)
     }
 
     /// Iterates over the failed cases.
@@ -108,6 +124,9 @@ impl fmt::Display for Report {
         }
         // A partial run proves nothing about a workload.
         if numbers().all(|clause| self.has_tested(clause)) {
+            if let Some(bandwidth) = self.bandwidth {
+                writeln!(f, "measured a bandwidth of {bandwidth} from one node to another")?;
+            }
             for workload in Workload::ALL {
                 match self.carries(*workload) {
                     Ok(()) => writeln!(f, "carries {workload}")?,

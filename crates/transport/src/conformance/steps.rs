@@ -15,7 +15,8 @@ use quorate_core::NodeId;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::{Instant, timeout};
 
-use super::handlers::Recording;
+use super::bandwidth::allowance;
+use super::handlers::{Ask, Recording};
 use super::{Cluster, Stop};
 use crate::{CallError, Incoming, Message, NodeIdentity, SendError, Transport};
 
@@ -61,9 +62,10 @@ pub(super) async fn answer(
     to: NodeId,
     message: Message,
 ) -> Result<Result<Bytes, CallError>, String> {
+    let transfer = allowance(message.body.len() + Ask::response_len(&message));
     let mut last = None;
     for attempt in 0..TRIES {
-        match timeout(patience(attempt), node.call(to, message.clone())).await {
+        match timeout(patience(attempt) + transfer, node.call(to, message.clone())).await {
             Ok(ended @ (Ok(_) | Err(CallError::Remote(_) | CallError::TooLarge { .. }))) => return Ok(ended),
             Ok(Err(error)) => {
                 last = Some(error);
@@ -104,7 +106,7 @@ pub(super) async fn arrive(
                 }
             }
         };
-        let wait = if last.is_some() { PAUSE } else { patience(attempt) };
+        let wait = if last.is_some() { PAUSE } else { patience(attempt) + allowance(message.body.len()) };
         if let Ok(found) = timeout(wait, found).await {
             return found;
         }
@@ -162,11 +164,11 @@ pub(super) async fn push(node: &dyn Transport, to: NodeId, message: Message) -> 
     Err("the queue stayed full".to_owned())
 }
 
-/// Collects up to `count` handler events, until none arrives for [`SILENCE`].
+/// Collects up to `count` handler events, until none arrives for [`SILENCE`] and the time that the longest may take.
 pub(super) async fn collect<T>(receiver: &mut UnboundedReceiver<T>, count: usize) -> Vec<T> {
     let mut all = Vec::new();
     while all.len() < count {
-        match timeout(SILENCE, receiver.recv()).await {
+        match timeout(SILENCE + allowance(COLLECTED_BYTES_MAX), receiver.recv()).await {
             Ok(Some(item)) => all.push(item),
             Ok(None) | Err(_) => break,
         }
@@ -282,6 +284,8 @@ fn patience(attempt: u32) -> Duration {
 pub(super) const PATIENCE: Duration = Duration::from_secs(1);
 /// After this much silence, missing messages count as lost.
 const SILENCE: Duration = Duration::from_secs(4);
+/// The longest message that a case collects.
+const COLLECTED_BYTES_MAX: usize = 512 << 10;
 /// A call that takes this long counts as hung.
 pub(super) const HANG: Duration = Duration::from_secs(5);
 const HANG_TRIES: usize = 3;

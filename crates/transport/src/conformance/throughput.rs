@@ -5,6 +5,7 @@ use std::time::Duration;
 use quorate_core::NodeId;
 use tokio::time::{Instant, timeout};
 
+use super::bandwidth::Bandwidth;
 use super::handlers::{Recorder, Recording, numbered, numbered_parts, register};
 use super::steps::{PATIENCE, pair, push, reach};
 use super::{Case, Cluster, Verdict, cases};
@@ -29,10 +30,13 @@ async fn a_burst_takes_few_round_trips(cluster: &mut dyn Cluster) -> Verdict {
             return sent;
         }
     }
-    let breach = format!(
+    let mut breach = format!(
         "{BURST} small messages took over {limit:?}, although a round trip takes {round_trip:?}; send the queued \
          messages together"
     );
+    if let Some(bandwidth) = Bandwidth::current() {
+        breach.push_str(&format!(", unless the measured bandwidth of {bandwidth} is the limit"));
+    }
     Err(breach.into())
 }
 

@@ -223,6 +223,37 @@ async fn a_slow_channel_carries_everything() {
     assert!(report.to_string().ends_with("carries Raft\ncarries quorum\ncarries Cluster\n"), "{report}");
 }
 
+async fn check_verdict_on_small_frames(frame_bytes_max: usize) {
+    let mut bus = slow();
+    bus.frame_bytes_max = frame_bytes_max;
+    let start = |count| {
+        std::future::ready(
+            bus.clone().members_with(count, move |config| config.frame_bytes_max = frame_bytes_max),
+        )
+    };
+    let report = conformance::run_revision(Revision::V2, start).await;
+    report.assert_kept();
+    let nominal = frame_bytes_max as u64 * 50;
+    let measured = report.bandwidth().expect("the sends take time");
+    assert!((nominal * 8 / 10..=nominal).contains(&measured), "{measured}");
+    let verdict = format!(
+        "bandwidth of {} kB/s from one node to another\ncarries Raft\ncarries quorum\ncarries Cluster\n",
+        measured / 1000
+    );
+    assert!(report.to_string().ends_with(&verdict), "{report}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn small_slow_frames_carry_everything_at_the_reported_bandwidth() {
+    check_verdict_on_small_frames(8000).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[cfg_attr(debug_assertions, ignore = "slow")]
+async fn the_smallest_slow_frames_carry_everything_at_the_reported_bandwidth() {
+    check_verdict_on_small_frames(1024).await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn the_kit_finds_that_one_message_per_slow_send_carries_nothing() {
     let start =
