@@ -3,6 +3,8 @@
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod builder;
+#[doc(hidden)]
+pub mod drain;
 mod driver;
 mod error;
 mod event_loop;

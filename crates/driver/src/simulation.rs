@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::marker::PhantomData;
 use std::pin::pin;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Wake, Waker};
 use std::time::{Duration, SystemTime};
@@ -47,7 +47,13 @@ struct Simulation {
 
 /// Stalls the storage of simulated drivers. A blocked thread would keep the run from replaying. Clones share the switch.
 #[derive(Clone, Debug, Default)]
-pub struct DiskStall(Arc<AtomicBool>);
+pub struct DiskStall(Arc<DiskFaults>);
+
+#[derive(Debug, Default)]
+struct DiskFaults {
+    is_stalled: AtomicBool,
+    snapshot_load_micros: AtomicU64,
+}
 
 impl DiskStall {
     /// Awaits `start`. In a simulation, the drivers that it starts follow this switch, unless their storage runs on a thread.
@@ -64,14 +70,27 @@ impl DiskStall {
 
     /// While it is on, the drivers hold their storage jobs. Each runs them in its first turn afterwards.
     pub fn set(&self, is_stalled: bool) {
-        self.0.store(is_stalled, Ordering::Relaxed);
+        self.0.is_stalled.store(is_stalled, Ordering::Relaxed);
+    }
+
+    /// Has each load of a snapshot take this long, as a large one does.
+    #[doc(hidden)]
+    pub fn set_snapshot_load_time(&self, time: Duration) {
+        self.0.snapshot_load_micros.store(time.as_micros() as u64, Ordering::Relaxed);
+    }
+
+    #[doc(hidden)]
+    pub fn snapshot_load_time(&self) -> Duration {
+        Duration::from_micros(self.0.snapshot_load_micros.load(Ordering::Relaxed))
     }
 
     pub(crate) fn is_on(&self) -> bool {
-        self.0.load(Ordering::Relaxed)
+        self.0.is_stalled.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn current() -> Option<Self> {
+    /// The switch of the enclosing [`scope`](Self::scope), for a server that starts further drivers later.
+    #[doc(hidden)]
+    pub fn current() -> Option<Self> {
         with(|simulation| simulation.stall.clone()).flatten()
     }
 }

@@ -161,6 +161,8 @@ pub(crate) fn start(
         },
         scrub: applier.is_on_disk().then(|| Box::new(ScrubTimer::new(config.scrub_interval))),
         is_damaged: applier.state.damage.is_some(),
+        simulated_load_time: simulation::DiskStall::current()
+            .map_or(Duration::ZERO, |disk| disk.snapshot_load_time()),
         start: Instant::now(),
         check_interval: config.proposal_timeout.min(config.read_timeout) / 16,
     };

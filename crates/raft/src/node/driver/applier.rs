@@ -66,6 +66,8 @@ pub(super) struct Worker {
     pub(super) scrub: Option<Box<ScrubTimer>>,
     /// Whether the state machine has reported corruption. It is then only restored.
     pub(super) is_damaged: bool,
+    /// In a simulation, how long it takes to load a snapshot.
+    pub(super) simulated_load_time: Duration,
 }
 
 impl Worker {
@@ -396,6 +398,10 @@ impl Worker {
             self.backlog.clear();
             return Ok(applier);
         };
+        if !self.simulated_load_time.is_zero() {
+            let loaded = Box::pin(tokio::time::sleep(self.simulated_load_time));
+            self.wait_and_expire(loaded, &mut Vec::new()).await;
+        }
         let findings = Arc::clone(&self.findings);
         let snapshots = self.snapshots.clone();
         let restore = move |applier: &mut AnyApplier| findings.restore(applier, snapshot?, &snapshots);
