@@ -93,7 +93,7 @@ pub(super) mod snapshots;
 pub(super) mod state;
 mod transitions;
 
-use self::applying::Applying;
+pub(super) use self::applying::Applying;
 pub(super) use self::dispatch::is_from_leader;
 use self::election::Election;
 pub(super) use self::hooks::Hooks;

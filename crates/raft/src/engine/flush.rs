@@ -25,7 +25,7 @@ impl Engine {
         }
         let has_calls = self.has_calls();
         self.parts.readiness.update(&mut self.state, has_calls);
-        self.parts.readiness.track_progress(&self.state, self.consensus.applying.applied());
+        self.parts.readiness.track_progress(&self.state, &self.consensus.applying);
         if self.parts.versions.has_upgrade_work() {
             self.flush_upgrade();
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use quorate_core::{NodeId, Time};
 
-use super::consensus::State;
+use super::consensus::{Applying, State};
 use super::repair::Repairs;
 use super::status::Availability;
 use super::versions::Versions;
@@ -34,8 +34,20 @@ pub(super) struct Readiness {
     pub(super) is_monitored: bool,
     /// A commit index that the state machine has not reached, and when that was first seen.
     unapplied: Option<(Index, Time)>,
+    load: Load,
     disk: Stall,
     commit: Stall,
+}
+
+/// How far a node has come since its start, or since a snapshot began to replace its state. Until it has applied what its
+/// leader had committed at that time, its state may be empty or ancient.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum Load {
+    /// The snapshot is being restored, or the leader has not reported its commit index.
+    #[default]
+    Begun,
+    Until(Index),
+    Done,
 }
 
 /// A position with work pending beyond it, and since when it has not moved.
@@ -69,9 +81,9 @@ impl Readiness {
     /// Forgets what was known about the previous leader. This node's own disk and state machine are as they were.
     pub(super) fn leader_changed(&mut self, leader: Option<NodeId>) {
         if leader.is_some() {
-            let Self { is_monitored, unapplied, disk, .. } = *self;
+            let Self { is_monitored, unapplied, load, disk, .. } = *self;
             let unheard = self.unheard.filter(|(node, _)| leader == Some(*node));
-            *self = Self { is_monitored, unapplied, disk, unheard, ..Self::default() };
+            *self = Self { is_monitored, unapplied, load, disk, unheard, ..Self::default() };
         }
     }
 
@@ -99,12 +111,31 @@ impl Readiness {
 
     /// Tracks how long work waits for the disk, for a quorum and for the state machine.
     #[inline]
-    pub(super) fn track_progress(&mut self, state: &State, applied: Index) {
+    pub(super) fn track_progress(&mut self, state: &State, applying: &Applying) {
+        let applied = applying.applied();
+        self.load = match self.load {
+            _ if !applying.is_restored() => Load::Begun,
+            Load::Begun => self.load_target(state).map_or(Load::Begun, Load::Until),
+            load => load,
+        };
+        if matches!(self.load, Load::Until(target) if target <= applied) {
+            self.load = Load::Done;
+        }
         self.disk.observe(state.outbox.durable(), state.outbox.sequence(), state.now);
         self.commit.observe(state.log.commit(), state.log.last(), state.now);
         if self.unapplied.is_none_or(|(index, _)| index <= applied) {
             self.unapplied = (applied < state.log.commit()).then_some((state.log.commit(), state.now));
         }
+    }
+
+    /// The index up to which a loading node must apply the log, once that is known.
+    fn load_target(&self, state: &State) -> Option<Index> {
+        state.leader()?;
+        // Only such a follower asks for the leader's commit index, in `update`.
+        let is_asking =
+            self.is_monitored && state.managed && state.identity().instance.is_some() && !state.is_leader();
+        let reported = if is_asking { self.leader_commit? } else { 0 };
+        Some(reported.max(state.log.commit()))
     }
 
     /// Tracks the gap to the leader. While calls wait, asks for a report if the gap or this node's membership is unknown.
@@ -183,6 +214,7 @@ impl Readiness {
     ) -> Availability {
         let is_overdue = |since| state.now.since(since) >= state.config.proposal_timeout;
         let is_loading = state.log.last() == 0
+            || self.load != Load::Done
             || versions.is_replaying()
             || self.unapplied.is_some_and(|(_, since)| is_overdue(since))
             // Until it has its vote back, the cluster may not survive the next restart.
