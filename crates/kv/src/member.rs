@@ -32,6 +32,7 @@ pub struct Member {
     kv: Kv,
     node: Node<Store>,
     maintenance: Arc<Maintenance>,
+    services: Arc<Services>,
 }
 
 impl Member {
@@ -126,13 +127,20 @@ impl Member {
             tasks.spawn(async move { maintenance.limit_history(bytes).await });
         }
         // The `Kv` and its clones keep the server and the tasks running. Dropping the last one stops them.
-        let services = Arc::new(Services { _server: server, _tasks: tasks });
-        Ok(Self { kv: Kv::new(Client::local(node), Some(services)), node: node.clone(), maintenance })
+        let services = Arc::new(Services { server, _tasks: tasks });
+        let kv = Kv::new(Client::local(node), Some(Arc::clone(&services)));
+        Ok(Self { kv, node: node.clone(), maintenance, services })
     }
 
     /// The Raft node, for membership changes and backups.
     pub fn node(&self) -> &Node<Store> {
         &self.node
+    }
+
+    /// Sends remote clients to the other members, and waits for their open calls, as [`Server::drain`] does. Call it just
+    /// before a planned stop.
+    pub async fn drain(&self) {
+        self.services.server.drain().await;
     }
 
     /// Returns this member's unused [disk space](crate::manual::operations#disk-space) to the file system. It cuts the history to

@@ -4,6 +4,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_driver::drain::OpenCalls;
 use quorate_driver::handle::{
     Events, Handle, Observer, Replicated, Stop, Task, Unhealthy, UnsafeToStop, Watch,
 };
@@ -42,6 +43,8 @@ pub(super) struct Replica {
     raft: Node<Machine>,
     table: watch::Sender<Table>,
     transport: Arc<dyn Transport>,
+    /// The changes and renewals of other processes.
+    open_calls: OpenCalls,
 }
 
 impl Server {
@@ -80,8 +83,12 @@ impl Server {
         publisher: Publisher,
         transport: Arc<dyn Transport>,
     ) -> Result<Self, RegisterError> {
-        let replica =
-            Arc::new(Replica { raft: raft.clone(), table: table.clone(), transport: Arc::clone(&transport) });
+        let replica = Arc::new(Replica {
+            raft: raft.clone(),
+            table: table.clone(),
+            transport: Arc::clone(&transport),
+            open_calls: OpenCalls::default(),
+        });
         // Weak, because the transport owns its callbacks.
         let weak = Arc::downgrade(&replica);
         let network = Network::serve_clients(
@@ -126,6 +133,16 @@ impl Server {
     /// The Raft node, for status, membership changes and backups.
     pub fn raft(&self) -> &Node<impl StateMachine + use<>> {
         &self.replica.raft
+    }
+
+    /// Turns further changes and renewals of remote clients away, and waits until the accepted ones are answered. Call it
+    /// just before a planned stop, under a timeout.
+    ///
+    /// # Cancel safety
+    ///
+    /// The server keeps turning clients away.
+    pub async fn drain(&self) {
+        self.replica.open_calls.drain().await;
     }
 
     /// Transfers leadership if this replica has it, stops, and releases the storage.
@@ -268,10 +285,19 @@ impl Replica {
 }
 
 async fn respond(replica: Weak<Replica>, Incoming { access, body, .. }: Incoming) -> Result<Body, Status> {
-    let raft = replica.upgrade().ok_or_else(|| Status::new(StatusCode::Failed, STOPPED))?.raft.clone();
+    let running = replica.upgrade().ok_or_else(|| Status::new(StatusCode::Failed, STOPPED))?;
+    let raft = running.raft.clone();
+    let open_calls = running.open_calls.clone();
+    // A waiting call must not keep the replica alive.
+    drop(running);
     let answer = |body: Bytes| async move {
         let request: Request =
             wire::decode(&body).map_err(|error| Status::new(StatusCode::Rejected, error))?;
+        // A watch waits for changes, so a stop does not wait for it.
+        let _open_call = match request {
+            Request::List { .. } => None,
+            _ => Some(open_calls.admit().ok_or_else(|| Status::new(StatusCode::Failed, STOPPING))?),
+        };
         let response = match access.require(request.access()) {
             Ok(()) => Replica::handle(&replica, request).await,
             Err(denied) => Ok(Response::Refused(denied.text().to_owned())),
@@ -303,4 +329,5 @@ async fn report_raft(raft: &Node<Machine>, publisher: &Publisher) {
     }
 }
 
+const STOPPING: &str = "the registry server is stopping";
 const STOPPED: &str = "the registry server has stopped";

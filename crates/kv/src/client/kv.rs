@@ -553,6 +553,6 @@ async fn retry_past_damage<T, F: Future<Output = Result<T, Error>>>(
 /// What a member runs beside its node.
 #[derive(Debug)]
 pub(crate) struct Services {
-    pub(crate) _server: Server,
+    pub(crate) server: Server,
     pub(crate) _tasks: JoinSet<()>,
 }

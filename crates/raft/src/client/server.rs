@@ -11,6 +11,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
 
 use quorate_core::{Checkable, NodeId};
+use quorate_driver::drain::OpenCalls;
 use quorate_driver::network::Network;
 use quorate_transport::{Access, Body, Incoming, Lane, Status, StatusCode, Transport};
 
@@ -88,6 +89,7 @@ struct Served {
     config: ServerConfig,
     body_max: usize,
     loads: Mutex<BTreeMap<NodeId, Load>>,
+    open_calls: OpenCalls,
 }
 
 #[derive(Clone, Copy, Default, PartialEq)]
@@ -140,13 +142,29 @@ impl Server {
         Self::register(&node.any, Responder::new(&node.any, None, true), ServerConfig::default())
     }
 
+    /// Sends further commands and queries of remote clients to the other members, and waits until the accepted ones are
+    /// answered. Call it just before a planned stop, under a timeout. The server does not take such calls again.
+    ///
+    /// # Cancel safety
+    ///
+    /// The server keeps turning clients away.
+    pub async fn drain(&self) {
+        self.served.open_calls.drain().await;
+    }
+
     fn register(node: &Arc<AnyNode>, responder: Responder, config: ServerConfig) -> Result<Self, StartError> {
         config.check().map_err(StartError::Server)?;
         let (transport, group) = node.endpoint().ok_or_else(|| {
             StartError::Transport("serving clients needs a node that runs on a `Transport`".to_owned())
         })?;
         let body_max = transport.body_max();
-        let served = Arc::new(Served { responder, config, body_max, loads: Mutex::default() });
+        let served = Arc::new(Served {
+            responder,
+            config,
+            body_max,
+            loads: Mutex::default(),
+            open_calls: OpenCalls::default(),
+        });
         let shared = Shared::of(transport)?;
         let mut groups = shared.groups.write().unwrap_or_else(PoisonError::into_inner);
         if groups.get(&group).is_some_and(|other| !other.responder.is_stopping()) {
@@ -277,6 +295,14 @@ async fn answer(
     let _admitted = served.admit(caller.node, class, bytes).map_err(|limit| {
         Status::new(StatusCode::Overloaded, format!("this client has reached the server's {limit}"))
     })?;
+    // Polls and an operator's calls can last long, so a stop does not wait for them.
+    let _open_call = match request {
+        Request::Open | Request::Propose { .. } | Request::Query { .. } => match served.open_calls.admit() {
+            Some(call) => Some(call),
+            None => return Ok(served.responder.turn_away().encode()),
+        },
+        _ => None,
+    };
     let oversized =
         if matches!(request, Request::Propose { .. }) { Code::ResponseLost } else { Code::TooLarge };
     let mut reply = served.responder.respond(caller, request).await;

@@ -73,6 +73,12 @@ impl<S: StateMachine> Node<S> {
         self.any.backup().await
     }
 
+    /// Reads the whole state as a backup would, which checks the checksums of a state on disk. It is for `quorate::Cluster`.
+    #[doc(hidden)]
+    pub async fn verify_state(&self) -> Result<(), BackupError> {
+        self.any.verify_state().await
+    }
+
     /// Has this node's backups name their service. It is for `quorate::Cluster`, and only the first call counts.
     #[doc(hidden)]
     pub fn name_service(&self, name: &str) {
@@ -102,6 +108,14 @@ impl AnyNode {
         let service = self.service();
         self.with_view(history, move |lineage, view, is_wanted| {
             write_named_file(&path, &lineage, service.as_deref(), view, is_wanted)
+        })
+        .await
+    }
+
+    async fn verify_state(&self) -> Result<(), BackupError> {
+        self.with_view(History::Included, |_, view, _| {
+            let read = view.writer.write_to(&mut std::io::sink());
+            read.map_err(|error| BackupError::Unencodable(error.to_string()))
         })
         .await
     }

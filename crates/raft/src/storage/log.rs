@@ -282,6 +282,15 @@ impl<D: Disk> Log<D> {
         })
     }
 
+    /// Reads all files of the log, and checks their checksums. It blocks, but not the log's writers. It is for `quorate::Cluster`.
+    #[doc(hidden)]
+    pub fn verify(&self) -> Result<(), StorageError> {
+        let scrub = lock(&self.shared.device.wal).as_ref().map_err(Clone::clone)?.scrub();
+        let mut scrub = scrub.map_err(reading)?;
+        while !scrub.step(usize::MAX).map_err(reading)? {}
+        Ok(())
+    }
+
     fn for_group(shared: Arc<Shared<D>>, limits: Limits, group: u64) -> Self {
         Self {
             shared,

@@ -58,6 +58,12 @@ impl Responder {
         Reply { leader: self.node.status().leader, token, result }
     }
 
+    /// The reply of a server that drains.
+    pub(super) fn turn_away(&self) -> Reply {
+        let result = Err(Code::Elsewhere.because(format!("node {} is stopping", self.node.id())));
+        Reply { leader: self.node.status().leader, token: self.node.read_token(), result }
+    }
+
     /// Handles a request that needs no reply.
     pub(in crate::client) fn notify(&self, request: Request) {
         if let (Request::Close(sessions), Some(_)) = (request, &self.application) {
