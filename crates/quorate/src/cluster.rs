@@ -9,11 +9,11 @@
 
 // Rustdoc lists the methods of `Cluster` in the order of these modules. The blank lines keep rustfmt from sorting them.
 mod node;
-mod services;
-mod state_machine;
 
-#[cfg(feature = "redb")]
-mod leaderless;
+mod kinds;
+
+mod deletion;
+mod operations;
 mod stopping;
 
 mod handles;
@@ -36,15 +36,19 @@ mod directory;
 mod error;
 #[cfg(feature = "cluster-http")]
 mod http;
+mod kind;
 mod lifecycle;
 mod local;
 pub mod manual;
 mod registry;
+mod restore;
 mod secrets;
+mod service;
 mod signals;
 mod supervisor;
 #[cfg(feature = "cluster-testing")]
 mod testing;
+mod wall_clock;
 
 pub use quorate_driver::handle::{Handle, Replicated};
 #[cfg(feature = "kv-redb")]

@@ -5,13 +5,24 @@ use std::time::Duration;
 use quorate_core::InvalidConfig;
 use quorate_raft::storage::Storage;
 
-use super::directory::{Directory, Kind, Marker};
+use super::directory::{Directory, Marker};
+use super::kind::{Kind, Layout, Naming};
 use super::node::{Resources, blocking};
 use super::registry::{Admission, Slot};
+use super::restore::StagedBackup;
 use super::{Cluster, Error, Handle};
 
+/// A service that may start.
+pub(super) struct Admitted<'a> {
+    pub(super) slot: Slot<'a>,
+    /// Whether it may form empty, as far as this directory is concerned.
+    pub(super) may_bootstrap: bool,
+    /// The backup that it must restore.
+    pub(super) backup: Option<StagedBackup>,
+}
+
 impl Cluster {
-    /// Reserves a service's name, and returns whether the service may bootstrap. `is_stored` says whether it has data here.
+    /// Reserves a service's name, and decides how the service starts. `is_stored` says whether it has data here.
     ///
     /// A service that bootstraps where it once had data would serve an empty state in place of the lost one. In doubt, it may
     /// therefore only join its peers.
@@ -19,9 +30,9 @@ impl Cluster {
         &'a self,
         resources: &Resources,
         name: &'a str,
-        kind: Kind,
+        layout: Layout,
         is_stored: bool,
-    ) -> Result<(Slot<'a>, bool), Error> {
+    ) -> Result<Admitted<'a>, Error> {
         let directory = &resources.directory;
         let markers =
             directory.markers().map_err(|error| Error::start(format!("the service `{name}`"), error))?;
@@ -51,14 +62,15 @@ impl Cluster {
             None
         };
         let is_added = is_added && is_new && !self.config.await_restore;
-        let slot = self.registry.claim(name, Admission { kind, bootstrap_ban, is_added, is_removed })?;
+        let slot = self.registry.claim(name, Admission { layout, bootstrap_ban, is_added, is_removed })?;
         for marker in &markers {
-            check_against(marker, name, kind)?;
+            check_against(marker, name, layout.kind)?;
         }
+        let backup = StagedBackup::claim(&directory.path, name, !is_new, self.config.await_restore)?;
 
         // A client of one of these groups keeps trying, because its service may start soon.
         let mut expected = Vec::from_iter(resources.directory.groups_with_data());
-        expected.extend(kind.group);
+        expected.extend(layout.group);
         expected.extend(self.config.adding.iter().filter_map(|name| super::config::group_of(name).ok()));
         self.registry.name_services_on(&resources.transport, expected);
         // A secret that is the reason for the ban is logged below.
@@ -72,23 +84,24 @@ impl Cluster {
             None if is_new => directory.set_pending(name).map_err(|error| slot.failed(error))?,
             None => {}
         }
-        if let Some(group) = kind.group {
+        if let Some(group) = layout.group {
             if !is_stored && !directory.groups_with_data().is_empty() {
                 self.until_healed(directory, group).await?;
             }
         }
-        Ok((slot, bootstrap_ban.is_none()))
+        Ok(Admitted { slot, may_bootstrap: bootstrap_ban.is_none(), backup })
     }
 
     /// Whether there is data that belongs to none of the started services. It may be the next one's, under another name.
     fn has_unclaimed_data(&self, directory: &Directory, markers: &[Marker]) -> bool {
-        let started = self.registry.kinds();
-        // The sharded service's name is only a label.
-        markers.iter().any(|marker| marker.kind != Kind::SHARDED && !started.contains_key(&marker.service))
+        let started = self.registry.layouts();
+        let is_unclaimed =
+            |marker: &Marker| marker.kind().naming != Naming::Label && !started.contains_key(&marker.service);
+        markers.iter().any(is_unclaimed)
             || directory
                 .groups_with_data()
                 .iter()
-                .any(|group| !started.values().any(|kind| kind.owns(*group)))
+                .any(|group| !started.values().any(|layout| layout.owns(*group)))
     }
 
     /// A corrupt log takes no new group until the earlier services have healed it.
@@ -108,11 +121,10 @@ impl Cluster {
 
 /// Refuses a service that conflicts with one that has had data here.
 fn check_against(marker: &Marker, name: &str, kind: Kind) -> Result<(), InvalidConfig> {
-    let Marker { service, kind: stored } = marker;
+    let Marker { service, kind_name: stored } = marker;
     let allowed = if service == name && stored != kind.name {
         format!("another name, because this one's data belongs to `Cluster::{stored}`")
-    } else if service != name && stored == kind.name && kind == Kind::QUORUM {
-        // Its name does not reach the peers, so it would join the other store.
+    } else if service != name && stored == kind.name && kind.naming == Naming::Files {
         format!("`{service}`, until that leaderless store has been deleted on all nodes")
     } else {
         return Ok(());

@@ -5,7 +5,7 @@ mod folder;
 mod gauges;
 
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
@@ -15,11 +15,12 @@ use quorate_core::{ClusterId, InvalidConfig};
 use quorate_kv::lock::job::{Job, Run, Runner, TaskResult};
 use quorate_kv::{Kv, Op, Txn};
 use quorate_raft::client::Consistency;
-use quorate_raft::{Node, StateMachine};
 
 use self::folder::Folder;
 use super::error::BoxError;
-use super::handles::Handles;
+use super::registry::Registry;
+use super::service::History;
+use super::wall_clock::WallClock;
 use super::{Cluster, Error, Handle};
 
 /// When and where [`Cluster::schedule_backups`] writes backups.
@@ -31,13 +32,6 @@ pub struct Backups {
     keep: usize,
     history: History,
     upload: Option<Upload>,
-}
-
-/// Whether a backup has the history of a key-value store.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum History {
-    Included,
-    Omitted,
 }
 
 type Upload = Arc<dyn Fn(Backup) -> BoxFuture<'static, TaskResult> + Send + Sync>;
@@ -94,7 +88,7 @@ impl fmt::Debug for Backups {
 }
 
 impl Cluster {
-    /// Backs up all services except a leaderless store, as a [job](Self::start_job) in `store`. Call it once on each node, after the
+    /// Backs up all services, as a [job](Self::start_job) in `store`. Call it once on each node, after the
     /// services have started. The [manual](super::manual::embedding#schedule-backups) describes the files and the metrics.
     ///
     /// ```
@@ -127,15 +121,20 @@ impl Cluster {
             cluster: self.config.cluster_id()?,
             settings: backups,
             store: store.with_consistency(Consistency::Linearizable),
-            handles: Arc::downgrade(&self.handles),
-            adding: self.config.adding.clone(),
-            removing: self.config.removing.clone(),
+            registry: Arc::downgrade(&self.registry),
+            clock: self.config.wall_clock.clone(),
         });
         let runner =
             self.start_job(store, Job::every(JOB, interval, move |run| Arc::clone(&task).run(run)))?;
         self.handles.lock().backups = Some(runner.clone());
         #[cfg(feature = "metrics")]
-        gauges::spawn(self.node_id(), store, interval, self.lifecycle.clone());
+        gauges::spawn(
+            self.node_id(),
+            store,
+            interval,
+            self.lifecycle.clone(),
+            self.config.wall_clock.clone(),
+        );
         Ok(runner)
     }
 }
@@ -144,26 +143,21 @@ struct BackupTask {
     settings: Backups,
     cluster: ClusterId,
     store: Kv,
-    /// It is weak, because the handles own the job.
-    handles: Weak<Handles>,
-    adding: Vec<String>,
-    removing: Vec<String>,
+    /// It is weak, so that a job that the application keeps does not keep the services.
+    registry: Weak<Registry>,
+    clock: WallClock,
 }
 
 impl BackupTask {
     async fn run(self: Arc<Self>, run: Run) -> TaskResult {
         let series = self.series(&run).await?;
         let folder = Folder::new(self.settings.directory.clone(), self.cluster, series);
-        let started = now();
+        let started = self.clock.now().max(SystemTime::UNIX_EPOCH);
         let mut draft = folder.begin(started).await?;
-        let sources = self.handles.upgrade().ok_or(Error::Stopping)?.lock().backup_sources.clone();
-        for (service, source) in sources {
-            // Too few nodes may run a service that is being added or removed.
-            let is_unformed = self.adding.contains(&service) && !source.has_data();
-            if !is_unformed && !self.removing.contains(&service) {
-                let written = source.write(&draft.add_file(&service), self.settings.history).await;
-                written.map_err(|error| format!("cannot back up the service `{service}`: {error}"))?;
-            }
+        let services = self.registry.upgrade().ok_or(Error::Stopping)?.all_services()?;
+        for (name, service) in services {
+            let written = service.back_up(&draft.add_file(&name), self.settings.history).await;
+            written.map_err(|error| Error::task("back up", &name, error))?;
         }
         if let Some(upload) = &self.settings.upload {
             let backup = folder.set_pending(&mut draft).await?;
@@ -191,48 +185,6 @@ impl BackupTask {
         let recorded = self.store.txn(Txn::new().when(run.is_held()).then(record)).await?;
         if recorded.succeeded { Ok(series) } else { Err("the job has passed to another node".into()) }
     }
-}
-
-/// A service that can be backed up through one node.
-pub(super) trait Source: Send + Sync {
-    fn has_data(&self) -> bool;
-    fn write<'a>(&'a self, file: &'a Path, history: History) -> BoxFuture<'a, Result<(), BoxError>>;
-}
-
-impl<S: StateMachine> Source for Node<S> {
-    fn has_data(&self) -> bool {
-        super::services::has_data(self)
-    }
-
-    fn write<'a>(&'a self, file: &'a Path, history: History) -> BoxFuture<'a, Result<(), BoxError>> {
-        Box::pin(async move {
-            match history {
-                History::Included => self.backup_to(file).await?,
-                History::Omitted => self.backup_without_history_to(file).await?,
-            };
-            Ok(())
-        })
-    }
-}
-
-#[cfg(feature = "sharded")]
-impl<S: quorate_sharded::Shard> Source for quorate_sharded::Client<S> {
-    /// A client cannot tell, and a backup that fails is safer than one that lacks a service.
-    fn has_data(&self) -> bool {
-        true
-    }
-
-    fn write<'a>(&'a self, file: &'a Path, _: History) -> BoxFuture<'a, Result<(), BoxError>> {
-        async move { Ok(self.backup_to(file).await?) }.boxed()
-    }
-}
-
-#[expect(
-    clippy::disallowed_methods,
-    reason = "a backup's time is for people and alerts, and does not schedule anything"
-)]
-fn now() -> SystemTime {
-    SystemTime::now().max(SystemTime::UNIX_EPOCH)
 }
 
 const JOB: &str = "quorate-backups";

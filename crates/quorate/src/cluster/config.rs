@@ -11,6 +11,7 @@ use quorate_raft::Seed;
 use quorate_raft::seed::Autopilot;
 
 use super::settings::required;
+use super::wall_clock::WallClock;
 
 /// A node's settings. All nodes can have the same, except for `zone`, `advertise` and `node`.
 ///
@@ -88,6 +89,7 @@ pub struct Config {
     pub history_age: Option<Duration>,
     /// Changes the settings of each Raft group, after `round_trip` has been applied. It cannot be loaded.
     pub tune: fn(&mut quorate_raft::Config),
+    pub(super) wall_clock: WallClock,
 }
 
 impl Config {
@@ -121,6 +123,7 @@ impl Config {
             history_bytes: None,
             history_age: None,
             tune: |_| {},
+            wall_clock: WallClock::default(),
         }
     }
 

@@ -1,39 +1,50 @@
-//! Starts a state machine that only the nodes themselves use.
+//! Deletes the data of a service that the program no longer starts.
 
 use std::sync::Arc;
 
-use quorate_raft::client::Server;
-use quorate_raft::{Node, StateMachine};
+use quorate_core::InvalidConfig;
 
-use super::services::{has_data, require_strict};
+use super::config::group_of;
+use super::kind::{Kind, Layout};
+use super::node::blocking;
+use super::registry::Admission;
 use super::{Cluster, Error};
 
 impl Cluster {
-    /// Like [`raft`](Self::raft), for a state machine without remote clients. It needs no `Queryable`: read it with [`Node::read`].
+    /// **Deletes** this node's data of a service that the program no longer starts, unless that is the sharded one. It does nothing if
+    /// there is none, so the call can stay in a program that never starts that service. Make it before the services start.
     ///
-    /// `quorate-admin` can still administer it. Both methods store the same data, so a later version of the program can use the other.
+    /// After a recovery, use `quorate-admin delete-service` instead. If this process starts the service after it has deleted
+    /// data, the service joins its peers but does not start empty, unless it is in [`adding`](super::Config::adding).
     ///
-    /// ```
-    /// use quorate::cluster::{Cluster, Error};
-    /// use quorate::raft::{Node, StateMachine};
+    /// # Cancel safety
     ///
-    /// async fn start<S: StateMachine + Default>(cluster: &Cluster) -> Result<Node<S>, Error> {
-    ///     cluster.state_machine("orders", S::default()).await
-    /// }
-    /// ```
+    /// If the call is interrupted, repeat it.
     ///
     /// # Errors
     ///
-    /// As for [`raft`](Self::raft).
-    pub async fn state_machine<S: StateMachine>(&self, name: &str, machine: S) -> Result<Node<S>, Error> {
-        require_strict(machine.schema())?;
-        let (slot, resources, config) = self.admit_group(name, "raft").await?;
-        let log = resources.directory.log.group(config.group);
-        let node = Node::start(config, log, machine, Arc::clone(&resources.transport)).await;
-        let node = node.map_err(|error| slot.failed(error))?;
-        let server = Server::admin_only(&node).map_err(|error| slot.failed(error))?;
-        slot.with_group(&node).fill(node.clone(), server, has_data).await?;
-        self.handles.add_raft(name, &node);
-        Ok(node)
+    /// [`Error::Config`] for a name that is invalid or in use, or [`Error::Start`] if the disk fails. `Error::Config`
+    /// also if a recovery or restore has left the only copy on this node, unless the name is in [`removing`](super::Config::removing).
+    pub async fn delete_service(&self, name: &str) -> Result<(), Error> {
+        let resources = self.resources().await?;
+        let service = name.to_owned();
+        let layout = Layout { kind: Kind::RAFT, group: None };
+        // Holding the name keeps the service from starting during the deletion.
+        let _slot = self
+            .registry
+            .claim(name, Admission { layout, bootstrap_ban: None, is_added: false, is_removed: false })?;
+        let group = group_of(name)?;
+        let is_only_copy = {
+            let resources = Arc::clone(&resources);
+            blocking(move || resources.directory.has_only_recovered_copy(group)).await?
+        };
+        InvalidConfig::require(
+            !is_only_copy || self.config.removing.contains(&service),
+            "service",
+            name,
+            "another, because a recovery or restore has left its only copy on this node; to lose that data, list it in `removing`",
+        )?;
+        let deleted = blocking(move || resources.directory.delete(&service)).await?;
+        deleted.map_err(|error| Error::start(format!("the deletion of the service `{name}`"), error))
     }
 }

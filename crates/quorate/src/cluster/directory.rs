@@ -16,6 +16,7 @@ use quorate_raft::recovery::offline::Replica;
 
 use super::config::group_of;
 use super::error::BoxError;
+use super::kind::Kind;
 
 pub(super) struct Directory {
     pub(super) path: PathBuf,
@@ -27,35 +28,23 @@ pub(super) struct Directory {
     deleted: Mutex<BTreeSet<String>>,
 }
 
-/// What a service is, and where it keeps its data.
-#[derive(Clone, Copy, PartialEq)]
-pub(super) struct Kind {
-    /// The name of the method that starts it.
-    pub(super) name: &'static str,
-    /// Its Raft group, or that of its metadata.
-    pub(super) group: Option<u64>,
-}
-
-impl Kind {
-    pub(super) const QUORUM: Self = Self { name: "quorum", group: None };
-    pub(super) const SHARDED: &str = "sharded";
-
-    pub(super) fn owns(self, group: u64) -> bool {
-        self.group.is_some_and(|first| first == group || (self.name == Self::SHARDED && first < group))
-    }
-}
-
 /// A service that has had data here.
 pub(super) struct Marker {
     pub(super) service: String,
-    pub(super) kind: String,
+    pub(super) kind_name: String,
+}
+
+impl Marker {
+    pub(super) fn kind(&self) -> Kind {
+        Kind::named(&self.kind_name)
+    }
 }
 
 impl Directory {
     pub(super) fn open(path: PathBuf, cluster: ClusterId, node: Option<NodeId>) -> Result<Self, BoxError> {
         let log = Log::open_healing(path.join("log")).and_then(Log::with_growing_segments);
         let log = log.map_err(|error| match markers(&path).as_deref() {
-            Ok([only]) if only.kind == Kind::QUORUM.name && error.is_corruption() => {
+            Ok([only]) if !only.kind().uses_log && error.is_corruption() => {
                 format!("{error} (the leaderless store does not use the folder `log`, so delete only that)")
                     .into()
             }
@@ -172,7 +161,7 @@ fn identify(path: &Path, log: &Log, configured: Option<NodeId>) -> Result<NodeId
         }
     };
     if let (Some(recorded), Some(configured)) = (recorded, configured) {
-        if recorded != configured && has_leaderless_data(path)? {
+        if recorded != configured && has_data_outside_log(path)? {
             return Err(format!(
                 "`node` differs from {recorded}, whose data this is; correct it, or delete {ID_FILE}"
             )
@@ -184,7 +173,7 @@ fn identify(path: &Path, log: &Log, configured: Option<NodeId>) -> Result<NodeId
         _ => log.node_id()?,
     };
     // Without the file, only the leaderless store can tell whether the ID is right.
-    if recorded != Some(owner) && (has_groups || !has_leaderless_data(path)?) {
+    if recorded != Some(owner) && (has_groups || !has_data_outside_log(path)?) {
         // With a group, the node must start on a full disk too.
         match write_id(path, owner) {
             Err(error) if !has_groups => return Err(error.into()),
@@ -194,14 +183,14 @@ fn identify(path: &Path, log: &Log, configured: Option<NodeId>) -> Result<NodeId
     Ok(configured.unwrap_or(owner))
 }
 
-fn has_leaderless_data(path: &Path) -> io::Result<bool> {
-    Ok(markers(path)?.iter().any(|marker| marker.kind == Kind::QUORUM.name))
+fn has_data_outside_log(path: &Path) -> io::Result<bool> {
+    Ok(markers(path)?.iter().any(|marker| !marker.kind().uses_log))
 }
 
 fn markers(path: &Path) -> io::Result<Vec<Marker>> {
     let parse = |name: &String| {
         let (service, kind) = name.strip_suffix(JOINED)?.split_once('.')?;
-        group_of(service).is_ok().then(|| Marker { service: service.to_owned(), kind: kind.to_owned() })
+        group_of(service).is_ok().then(|| Marker { service: service.to_owned(), kind_name: kind.to_owned() })
     };
     Ok(names(path)?.iter().filter_map(parse).collect())
 }
@@ -220,7 +209,7 @@ fn read_id(directory: &Path) -> io::Result<Option<NodeId>> {
         .ok_or_else(|| io::Error::new(ErrorKind::InvalidData, "it is damaged, or from a newer release"))
 }
 
-fn write_id(directory: &Path, node: NodeId) -> io::Result<()> {
+pub(super) fn write_id(directory: &Path, node: NodeId) -> io::Result<()> {
     let partial = directory.join(format!("{ID_FILE}~"));
     let mut file = File::create(&partial)?;
     writeln!(file, "{ID_HEADER}{node}")?;

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use quorate_core::{InvalidConfig, Outcome};
+use quorate_core::{InvalidConfig, NodeId, Outcome};
 use quorate_driver::handle::Stop;
 
 pub(super) type BoxError = Box<dyn std::error::Error + Send + Sync>;
@@ -61,12 +61,48 @@ pub enum Error {
         /// The cause.
         source: BoxError,
     },
+    /// A service could not do its part of an operator's task, such as a backup.
+    #[error("cannot {task} the service `{service}`: {source}")]
+    #[non_exhaustive]
+    Task {
+        /// What the service was asked to do, such as `"verify"`.
+        task: &'static str,
+        /// The service's name.
+        service: String,
+        /// The cause.
+        source: BoxError,
+    },
+    /// The log that the services share is damaged, or cannot be read.
+    #[error("cannot verify this node's log: {source}")]
+    #[non_exhaustive]
+    Log {
+        /// The cause.
+        source: BoxError,
+    },
+    /// The removal of a node has not finished in time. Some services may have removed the node. Repeat the call.
+    #[error("node {node} is not removed from the service `{service}` yet: {source}")]
+    #[non_exhaustive]
+    NotRemoved {
+        /// The node that was to be removed.
+        node: NodeId,
+        /// The first service that still has it.
+        service: String,
+        /// What that service waits for.
+        source: BoxError,
+    },
 }
 
 impl Error {
-    /// Always [`Outcome::NotDone`]: none of these calls changes replicated data.
+    /// [`Outcome::Unknown`] for [`NotRemoved`](Self::NotRemoved), and otherwise [`Outcome::NotDone`].
     pub const fn outcome(&self) -> Outcome {
-        Outcome::NotDone
+        match self {
+            Self::NotRemoved { .. } => Outcome::Unknown,
+            _ => Outcome::NotDone,
+        }
+    }
+
+    pub(super) fn task(task: &'static str, service: &str, source: impl Into<BoxError>) -> Self {
+        Self::Task { task, service: service.to_owned(), source: source.into() }
     }
 
     pub(super) fn start(part: impl Into<String>, source: impl Into<BoxError>) -> Self {

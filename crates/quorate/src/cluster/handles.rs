@@ -10,8 +10,6 @@ use quorate_raft::members::Members;
 use quorate_raft::{Node, StateMachine};
 use quorate_transport::Registration;
 
-#[cfg(feature = "kv-redb")]
-use super::backups::Source;
 use super::{Cluster, Error};
 
 /// Each Raft service has its own leader and its own list of members. These methods report on the first that the program has started
@@ -90,35 +88,16 @@ pub(super) struct State {
     /// The job of the scheduled backups, which is also in `jobs`.
     #[cfg(feature = "kv-redb")]
     pub(super) backups: Option<quorate_kv::lock::job::Runner>,
-    #[cfg(feature = "kv-redb")]
-    pub(super) backup_sources: std::collections::BTreeMap<String, Arc<dyn Source>>,
 }
 
 impl Handles {
-    #[cfg_attr(not(feature = "kv-redb"), expect(unused_variables, reason = "only backups need the name"))]
-    pub(super) fn add_raft<S: StateMachine>(&self, name: &str, node: &Node<S>) {
-        let mut state = self.lock();
-        let node = Arc::new(node.clone());
-        #[cfg(feature = "kv-redb")]
-        state.backup_sources.insert(name.to_owned(), node.clone());
-        state.first_group.get_or_insert(node);
+    pub(super) fn add_raft<S: StateMachine>(&self, node: &Node<S>) {
+        self.lock().first_group.get_or_insert_with(|| Arc::new(node.clone()));
     }
 
     #[cfg(feature = "kv-redb")]
-    pub(super) fn add_kv(&self, name: &str, member: &quorate_kv::Member) {
-        self.add_raft(name, member.node());
-        self.lock().stores.push(quorate_kv::Kv::clone(member));
-    }
-
-    #[cfg(feature = "sharded")]
-    #[cfg_attr(not(feature = "kv-redb"), expect(unused_variables, reason = "only backups need the service"))]
-    pub(super) fn add_sharded<S: quorate_sharded::Shard>(
-        &self,
-        name: &str,
-        client: &quorate_sharded::Client<S>,
-    ) {
-        #[cfg(feature = "kv-redb")]
-        self.lock().backup_sources.insert(name.to_owned(), Arc::new(client.clone()));
+    pub(super) fn add_store(&self, store: &quorate_kv::Kv) {
+        self.lock().stores.push(store.clone());
     }
 
     /// Stops the jobs, and waits until their locks and those that the application has dropped are released.

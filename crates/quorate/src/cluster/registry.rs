@@ -4,19 +4,18 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, join_all, try_join_all};
+use futures_util::future::{join_all, try_join_all};
 use quorate_core::InvalidConfig;
-use quorate_driver::handle::{Replicated, Stop, Unhealthy, UnsafeToStop};
+use quorate_driver::handle::{Stop, Unhealthy, UnsafeToStop};
 use quorate_raft::client::ServiceNames;
-use quorate_raft::{Node, StateMachine};
 use quorate_transport::Transport;
+use tokio::time::timeout;
 
 use super::Error;
-use super::agreement::{Disagreement, Group};
 use super::config::group_of;
-use super::directory::Kind;
 use super::error::BoxError;
+use super::kind::{Kind, Layout};
+use super::service::Service;
 
 /// The state of a node's services.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -42,40 +41,6 @@ pub struct ServiceStatus {
 pub enum Event {
     /// A service has appeared, or has become healthy or unhealthy.
     HealthChanged(ServiceStatus),
-}
-
-/// A running service.
-trait Service: Send + Sync {
-    fn health(&self) -> Result<(), Unhealthy>;
-    fn reserve_stop(&self, time: Duration) -> BoxFuture<'_, Result<(), UnsafeToStop>>;
-    fn shutdown(&self) -> BoxFuture<'_, Stop>;
-    /// Whether it has formed or joined on this node.
-    fn has_data(&self) -> bool;
-}
-
-struct Running<H, F> {
-    handle: H,
-    has_data: F,
-    /// It serves the clients or the operator, unless the handle does.
-    _server: Box<dyn Send + Sync>,
-}
-
-impl<H: Replicated, F: Fn(&H) -> bool + Send + Sync> Service for Running<H, F> {
-    fn health(&self) -> Result<(), Unhealthy> {
-        self.handle.health()
-    }
-
-    fn reserve_stop(&self, time: Duration) -> BoxFuture<'_, Result<(), UnsafeToStop>> {
-        self.handle.reserve_stop(time).boxed()
-    }
-
-    fn shutdown(&self) -> BoxFuture<'_, Stop> {
-        self.handle.shutdown().boxed()
-    }
-
-    fn has_data(&self) -> bool {
-        (self.has_data)(&self.handle)
-    }
 }
 
 #[derive(Default)]
@@ -121,12 +86,14 @@ impl State {
     }
 }
 
+type Companion = Box<dyn Send + Sync>;
+
 #[derive(Clone)]
 struct Entry {
     /// `None` while it starts.
     service: Option<Arc<dyn Service>>,
-    /// Its Raft node, if it has exactly one.
-    group: Option<Arc<dyn Group>>,
+    /// What runs beside the service, and ends with it.
+    companions: Arc<Vec<Companion>>,
     admission: Admission,
     /// Whether the directory has been told that it has data.
     is_marked: bool,
@@ -135,7 +102,7 @@ struct Entry {
 /// What was decided about a service before its start.
 #[derive(Clone, Copy)]
 pub(super) struct Admission {
-    pub(super) kind: Kind,
+    pub(super) layout: Layout,
     /// Why the service must not bootstrap, which is to start empty.
     pub(super) bootstrap_ban: Option<&'static str>,
     /// Whether the service is in `Config::adding`, and new to this node.
@@ -159,7 +126,7 @@ impl Entry {
 pub(super) struct Slot<'a> {
     registry: &'a Registry,
     name: &'a str,
-    group: Option<Arc<dyn Group>>,
+    companions: Vec<Companion>,
 }
 
 impl Registry {
@@ -169,10 +136,11 @@ impl Registry {
         let mut state = self.lock();
         let is_free = state.entries.keys().all(|other| group_of(other) != Ok(hash));
         InvalidConfig::require(is_free, "service", name, "a name that no other service of this node has")?;
-        state
-            .entries
-            .insert(name.to_owned(), Entry { service: None, group: None, admission, is_marked: false });
-        Ok(Slot { registry: self, name, group: None })
+        state.entries.insert(
+            name.to_owned(),
+            Entry { service: None, companions: Arc::default(), admission, is_marked: false },
+        );
+        Ok(Slot { registry: self, name, companions: Vec::new() })
     }
 
     /// Has the transport's answer to a client of an unknown service list the services. The clients of the `expected` groups keep trying.
@@ -188,13 +156,25 @@ impl Registry {
         state.publish_names();
     }
 
-    /// The Raft nodes of the required services.
-    pub(super) fn groups(&self) -> Vec<Arc<dyn Group>> {
-        self.required().into_iter().filter_map(|(_, entry)| entry.group).collect()
+    /// The required services that have started.
+    pub(super) fn services(&self) -> Vec<Arc<dyn Service>> {
+        self.required().into_iter().filter_map(|(_, entry)| entry.service).collect()
     }
 
-    pub(super) fn kinds(&self) -> BTreeMap<String, Kind> {
-        self.lock().entries.iter().map(|(name, entry)| (name.clone(), entry.admission.kind)).collect()
+    /// All required services by name, for a task that must not leave one out.
+    pub(super) fn all_services(&self) -> Result<BTreeMap<String, Arc<dyn Service>>, Error> {
+        if self.lock().is_closed {
+            return Err(Error::Stopping);
+        }
+        let started = |(name, entry): (String, Entry)| match entry.service {
+            Some(service) => Ok((name, service)),
+            None => Err(Error::task("use", &name, STARTING)),
+        };
+        self.required().into_iter().map(started).collect()
+    }
+
+    pub(super) fn layouts(&self) -> BTreeMap<String, Layout> {
+        self.lock().entries.iter().map(|(name, entry)| (name.clone(), entry.admission.layout)).collect()
     }
 
     /// The services that have data for the first time in this process. The caller writes their markers.
@@ -203,7 +183,7 @@ impl Registry {
         for (name, entry) in &mut self.lock().entries {
             if !entry.is_marked && entry.has_data() {
                 entry.is_marked = true;
-                unmarked.push((name.clone(), entry.admission.kind));
+                unmarked.push((name.clone(), entry.admission.layout.kind));
             }
         }
         unmarked
@@ -220,7 +200,7 @@ impl Registry {
 
     #[cfg(feature = "cluster-http")]
     pub(super) fn group(&self, name: &str) -> Option<u64> {
-        self.lock().entries.get(name)?.admission.kind.group
+        self.lock().entries.get(name)?.admission.layout.group
     }
 
     pub(super) fn health(&self) -> Result<(), Unhealthy> {
@@ -274,15 +254,20 @@ impl Registry {
         };
         let Err(refusal) = answer else { return Ok(()) };
         let mut reasons = vec![self.lock().explain(entry, refusal.reason())];
-        let disagreements = entry.group.iter().flat_map(|group| group.disagreements());
-        reasons.extend(disagreements.map(|size| Disagreement::from(size).to_string()));
+        let disagreements = entry.service.iter().flat_map(|service| service.disagreements());
+        reasons.extend(disagreements.map(|disagreement| disagreement.to_string()));
         Err(UnsafeToStop::new(format!("{name}: {}", reasons.join("; "))))
     }
 
-    /// Shuts all services down, admits no further one, and returns their reasons.
+    /// Lets the services finish their clients' calls, shuts them down, admits no further one, and returns their reasons.
     pub(super) async fn close(&self) -> BTreeMap<String, Stop> {
         self.lock().is_closed = true;
         let entries = self.lock().entries.clone();
+        let drains =
+            entries.values().filter_map(|entry| entry.service.as_ref()).map(|service| service.drain());
+        if timeout(DRAIN_MAX, join_all(drains)).await.is_err() {
+            tracing::warn!("stopping, although some calls of clients are still open after {DRAIN_MAX:?}");
+        }
         let stop = async |(name, entry): (String, Entry)| Some((name, entry.service?.shutdown().await));
         let stops = join_all(entries.into_iter().map(stop)).await;
         *self.lock() = State { is_closed: true, ..State::default() };
@@ -308,28 +293,24 @@ impl Registry {
 }
 
 impl Slot<'_> {
-    /// Names the service's Raft node. Its backups get the service's name, its members are compared, and its vote is handed
-    /// over before a stop.
-    pub(super) fn with_group(mut self, node: &Node<impl StateMachine>) -> Self {
-        node.name_service(self.name);
-        self.group = Some(Arc::new(node.clone()));
-        self
+    pub(super) fn name(&self) -> &str {
+        self.name
     }
 
-    /// Records the started service, or stops it again if the node has stopped meanwhile. `server` is kept as long as the service.
-    pub(super) async fn fill<H: Replicated + 'static>(
-        self,
-        handle: H,
-        server: impl Send + Sync + 'static,
-        has_data: impl Fn(&H) -> bool + Send + Sync + 'static,
-    ) -> Result<(), Error> {
-        let service: Arc<dyn Service> = Arc::new(Running { handle, has_data, _server: Box::new(server) });
+    /// Keeps a server or a task as long as the service.
+    #[cfg(any(feature = "discovery", feature = "redb"))]
+    pub(super) fn keep(&mut self, companion: impl Send + Sync + 'static) {
+        self.companions.push(Box::new(companion));
+    }
+
+    /// Records the started service, or stops it again if the node has stopped meanwhile.
+    pub(super) async fn fill(mut self, service: Arc<dyn Service>) -> Result<(), Error> {
         {
             let mut state = self.registry.lock();
             if !state.is_closed {
                 if let Some(entry) = state.entries.get_mut(self.name) {
                     entry.service = Some(service);
-                    entry.group = self.group.clone();
+                    entry.companions = Arc::new(std::mem::take(&mut self.companions));
                     return Ok(());
                 }
             }
@@ -350,6 +331,8 @@ impl Drop for Slot<'_> {
     }
 }
 
+/// It fits into the 10 s that a supervisor should allow beyond `stop_timeout`.
+const DRAIN_MAX: Duration = Duration::from_secs(5);
 const NO_SERVICE: &str = "no service has been started";
 const NO_REQUIRED_SERVICE: &str = "no service has been started, except for those in `adding` and `removing`";
 const STARTING: &str = "it is starting";

@@ -1,5 +1,6 @@
 //! Stops a node together with its application.
 
+use std::collections::BTreeSet;
 use std::future::pending;
 use std::time::Duration;
 
@@ -162,17 +163,28 @@ impl Cluster {
     /// The wait for a safe stop protects the members that stay. Without any, it only delays the stop.
     async fn until_no_member_stays(&self) {
         loop {
-            let (Ok(members), Some(transport)) = (self.members().await, self.transport()) else {
+            let (Some(mut others), Some(transport)) = (self.members_of_any_service().await, self.transport())
+            else {
                 return pending().await;
             };
-            let others = members.nodes.iter().filter(|member| member.id != self.node_id());
-            let answers = join_all(others.map(|member| stays(&*transport, member.id))).await;
+            others.remove(&self.node_id());
+            let answers = join_all(others.into_iter().map(|member| stays(&*transport, member))).await;
             if !answers.contains(&true) {
                 return;
             }
             drop(transport);
             sleep(ASK_INTERVAL).await;
         }
+    }
+
+    /// `None` if there is no service, or one cannot tell.
+    async fn members_of_any_service(&self) -> Option<BTreeSet<NodeId>> {
+        let services = self.registry.services();
+        let mut members = BTreeSet::new();
+        for service in &services {
+            members.extend(service.members().await.ok()?);
+        }
+        (!services.is_empty()).then_some(members)
     }
 }
 

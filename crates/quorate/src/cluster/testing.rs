@@ -1,29 +1,33 @@
 //! A cluster in one process, for the tests of your application.
 
+mod events;
+mod network;
+
 use std::convert::Infallible;
 use std::fmt;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::{LocalBoxFuture, join_all, try_join_all};
 use quorate_core::{InvalidConfig, NodeId};
-use quorate_transport::{MemoryNetwork, Transport};
 use tempfile::TempDir;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
+use self::network::{Network, SEED};
 use super::error::BoxError;
 use super::local::form_at_once;
 use super::signals::Listener;
+use super::wall_clock::WallClock;
 use super::{Client, Cluster, Config, Error, Handle};
 
-/// Nodes in one process, which a test can stop, restart and isolate. Each runs your application, of type `A`.
+/// Nodes in one process, which a test can stop, upgrade, isolate, replace, add and remove.
+/// Each runs your application, of type `A`.
 ///
 /// The nodes use an in-memory network and a temporary directory, and install no signal handlers. They are numbered from 0. On Tokio's
-/// paused clock, elections and leases take no real time.
+/// paused clock, elections, leases and times to live take no real time.
 ///
 /// ```
 /// use quorate::cluster::{Cluster, TestCluster};
@@ -43,22 +47,27 @@ use super::{Client, Cluster, Config, Error, Handle};
 ///
 /// # Panics
 ///
-/// A method panics if it is given a number that no node has. [`app`](Self::app) and [`node`](Self::node) also panic for a stopped node.
+/// A method panics if it is given a number that no node has. [`app`](Self::app) and [`node`](Self::node) also panic for a stopped node,
+/// and a method that starts a node for a removed one.
 pub struct TestCluster<A> {
     nodes: Vec<TestNode<A>>,
-    start_app: StartApp<A>,
-    network: MemoryNetwork,
-    client_count: AtomicU64,
+    network: Network,
+    /// The true time. Each node has a copy, which a test can set ahead.
+    clock: WallClock,
+    /// How many node IDs have been given out.
+    id_count: u64,
     /// It is dropped last.
-    _directory: TempDir,
+    directory: TempDir,
 }
 
-type StartApp<A> = Box<dyn for<'a> Fn(&'a Cluster) -> LocalBoxFuture<'a, Result<A, BoxError>>>;
+type StartApp<A> = Rc<dyn for<'a> Fn(&'a Cluster) -> LocalBoxFuture<'a, Result<A, BoxError>>>;
 
 struct TestNode<A> {
     id: NodeId,
     config: Config,
+    start_app: StartApp<A>,
     running: Option<Running<A>>,
+    is_removed: bool,
 }
 
 struct Running<A> {
@@ -95,6 +104,8 @@ impl<A: 'static> TestCluster<A> {
     ) -> Result<Self, Error> {
         InvalidConfig::require(count > 0, "count", count, "at least 1")?;
         let directory = tempfile::tempdir().map_err(|error| Error::start("the test's directory", error))?;
+        let start_app = boxed(start_app);
+        let clock = WallClock::default().for_test();
         let mut nodes = Vec::new();
         for number in 0..count {
             let id = NodeId::new(number as u64 + 1);
@@ -103,23 +114,19 @@ impl<A: 'static> TestCluster<A> {
             config.size = count.min(15);
             config.tune = form_at_once;
             change(&mut config);
-            nodes.push(TestNode { id, config, running: None });
+            config.wall_clock = clock.for_test();
+            nodes.push(TestNode {
+                id,
+                config,
+                start_app: Rc::clone(&start_app),
+                running: None,
+                is_removed: false,
+            });
         }
-        let network = MemoryNetwork::new(nodes[0].config.cluster_id()?);
-        network.set_seed(SEED, nodes.iter().map(|node| format!("memory:{}", node.id)));
-
-        let start_app = Rc::new(start_app);
-        let start_app: StartApp<A> = Box::new(move |cluster| {
-            let start_app = Rc::clone(&start_app);
-            async move { start_app(cluster).await.map_err(Into::into) }.boxed_local()
-        });
-        let mut cluster =
-            Self { nodes, start_app, network, client_count: AtomicU64::new(0), _directory: directory };
-        // An application may wait for the other nodes while it starts.
-        let started = try_join_all((0..count).map(|number| cluster.launch(number))).await?;
-        for (node, running) in cluster.nodes.iter_mut().zip(started) {
-            node.running = Some(running);
-        }
+        let network = Network::new(nodes[0].config.cluster_id()?);
+        let mut cluster = Self { nodes, network, clock, id_count: count as u64, directory };
+        cluster.update_seed();
+        cluster.start_stopped().await?;
         cluster.ready().await?;
         Ok(cluster)
     }
@@ -139,10 +146,14 @@ impl<A: 'static> TestCluster<A> {
         &mut self.nodes[number].config
     }
 
+    /// The numbers of all nodes that were not removed, including the stopped ones.
+    pub fn numbers(&self) -> Vec<usize> {
+        (0..self.nodes.len()).filter(|number| !self.nodes[*number].is_removed).collect()
+    }
+
     /// A new remote client.
     pub fn client(&self) -> Client {
-        let id = u64::MAX - self.client_count.fetch_add(1, Ordering::Relaxed);
-        Client::with_transport(Arc::new(self.network.join(NodeId::new(id))), SEED)
+        Client::with_transport(self.network.join_as_client(), SEED)
     }
 
     /// Waits until all running nodes are healthy. An isolated node does not become healthy.
@@ -192,13 +203,13 @@ impl<A: 'static> TestCluster<A> {
             // It must not act after a restart.
             disconnect.shutdown().await;
             cluster.shutdown().await;
-            self.network.crash(cluster.node_id());
+            self.network.memory.crash(cluster.node_id());
         }
     }
 
     /// Stops a node without a word to its peers, so its locks stay taken for their time to live. Its files keep all that it has written.
     pub async fn crash(&mut self, number: usize) {
-        self.network.crash(self.nodes[number].id);
+        self.network.memory.crash(self.nodes[number].id);
         self.stop(number).await;
     }
 
@@ -213,15 +224,31 @@ impl<A: 'static> TestCluster<A> {
         Ok(())
     }
 
+    /// Starts all stopped nodes at the same time, as after a stop of the whole cluster. It does not wait until they are ready.
+    ///
+    /// # Errors
+    ///
+    /// As for [`restart`](Self::restart). No node is started then.
+    pub async fn start_stopped(&mut self) -> Result<(), Error> {
+        let mut stopped = self.numbers();
+        stopped.retain(|number| self.nodes[*number].running.is_none());
+        // An application may wait for the other nodes while it starts.
+        let started = try_join_all(stopped.iter().map(|number| self.launch(*number))).await?;
+        for (number, running) in stopped.into_iter().zip(started) {
+            self.nodes[number].running = Some(running);
+        }
+        Ok(())
+    }
+
     /// Cuts a node off from the other nodes and the existing clients, until [`heal`](Self::heal).
     #[doc(alias = "partition")]
     pub fn isolate(&self, number: usize) {
-        self.network.isolate(self.nodes[number].id);
+        self.network.memory.isolate(self.nodes[number].id);
     }
 
     /// Ends all isolation.
     pub fn heal(&self) {
-        self.network.heal_all();
+        self.network.memory.heal_all();
     }
 
     /// Stops all nodes, and then deletes their directories. Dropping the cluster does the same without waiting for the nodes.
@@ -229,11 +256,16 @@ impl<A: 'static> TestCluster<A> {
         join_all(self.clusters().map(|(_, cluster)| cluster.shutdown())).await;
     }
 
+    fn update_seed(&self) {
+        self.network.set_seed(self.numbers().into_iter());
+    }
+
     async fn launch(&self, number: usize) -> Result<Running<A>, Error> {
-        let join = async |_, node| Ok::<Arc<dyn Transport>, Infallible>(Arc::new(self.network.join(node)));
+        assert!(!self.nodes[number].is_removed, "node {number} was removed");
+        let join = async |_, node| Ok::<_, Infallible>(self.network.join(number, node));
         let mut cluster = Cluster::start_with(self.nodes[number].config.clone(), join).await?;
         cluster.signals = Arc::new(Listener::disabled());
-        let started = timeout(WAIT_MAX, (self.start_app)(&cluster)).await;
+        let started = timeout(WAIT_MAX, (self.nodes[number].start_app)(&cluster)).await;
         match started.unwrap_or_else(|elapsed| Err(elapsed.into())) {
             Ok(app) => Ok(Running { app, disconnect: self.disconnect_at_stop(&cluster), cluster }),
             Err(error) => {
@@ -246,7 +278,7 @@ impl<A: 'static> TestCluster<A> {
 
     fn disconnect_at_stop(&self, cluster: &Cluster) -> JoinSet<()> {
         let mut changes = cluster.watch();
-        let network = self.network.clone();
+        let network = self.network.memory.clone();
         let id = cluster.node_id();
         JoinSet::from_iter([async move {
             while changes.next().await.is_some() {}
@@ -273,6 +305,14 @@ impl<A> fmt::Debug for TestCluster<A> {
     }
 }
 
+fn boxed<A, E: Into<BoxError>>(start_app: impl AsyncFn(&Cluster) -> Result<A, E> + 'static) -> StartApp<A> {
+    let start_app = Rc::new(start_app);
+    Rc::new(move |cluster| {
+        let start_app = Rc::clone(&start_app);
+        async move { start_app(cluster).await.map_err(Into::into) }.boxed_local()
+    })
+}
+
 /// Repeats `check` until it succeeds, or returns its last error.
 async fn poll<T>(check: impl Fn() -> Result<T, Error>) -> Result<T, Error> {
     let start = Instant::now();
@@ -284,6 +324,5 @@ async fn poll<T>(check: impl Fn() -> Result<T, Error>) -> Result<T, Error> {
     }
 }
 
-const SEED: &str = "memory:seed";
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const WAIT_MAX: Duration = Duration::from_secs(60);

@@ -1,6 +1,6 @@
 //! Reports the age of the newest backup on each node, whichever node has written that backup.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use metrics::gauge;
 use quorate_core::NodeId;
@@ -8,11 +8,12 @@ use quorate_kv::{Entry, Kv};
 use quorate_raft::client::Consistency;
 use tokio::time::sleep;
 
-use super::{NEWEST_KEY, now};
+use super::NEWEST_KEY;
 use crate::cluster::lifecycle::{Lifecycle, Urgency};
+use crate::cluster::wall_clock::WallClock;
 
 /// The task ends when the node stops.
-pub(super) fn spawn(node: NodeId, store: &Kv, interval: Duration, lifecycle: Lifecycle) {
+pub(super) fn spawn(node: NodeId, store: &Kv, interval: Duration, lifecycle: Lifecycle, clock: WallClock) {
     let labels = [("node", node.to_string())];
     gauge!("quorate_cluster_backup_interval_seconds", &labels).set(interval);
     let gauge = gauge!("quorate_cluster_backup_age_seconds", &labels);
@@ -25,7 +26,8 @@ pub(super) fn spawn(node: NodeId, store: &Kv, interval: Duration, lifecycle: Lif
             if let Ok(entry) = store.get(NEWEST_KEY).await {
                 newest = entry;
             }
-            gauge.set(newest.as_ref().and_then(age).map_or(f64::INFINITY, |age| age.as_secs_f64()));
+            let age = newest.as_ref().and_then(|record| age(record, clock.now()));
+            gauge.set(age.map_or(f64::INFINITY, |age| age.as_secs_f64()));
             sleep(UPDATE_INTERVAL).await;
         }
     };
@@ -38,10 +40,10 @@ pub(super) fn spawn(node: NodeId, store: &Kv, interval: Duration, lifecycle: Lif
     });
 }
 
-fn age(record: &Entry) -> Option<Duration> {
+fn age(record: &Entry, now: SystemTime) -> Option<Duration> {
     let began = humantime::parse_rfc3339(std::str::from_utf8(&record.value).ok()?).ok()?;
     // A time in the future means that a clock is wrong. The size of the error counts as age, so that the alert is not silenced.
-    Some(now().duration_since(began).unwrap_or_else(|ahead| ahead.duration()))
+    Some(now.duration_since(began).unwrap_or_else(|ahead| ahead.duration()))
 }
 
 const UPDATE_INTERVAL: Duration = Duration::from_secs(1);

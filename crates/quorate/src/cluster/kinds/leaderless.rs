@@ -5,23 +5,27 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use quorate_core::{InvalidConfig, NodeId};
+use quorate_driver::handle::{Stop, Unhealthy, UnsafeToStop};
 use quorate_replication::quorum::storage::{Redb, RedbOptions, Storage, StorageError};
 use quorate_replication::quorum::view::Zone;
 use quorate_replication::quorum::{Config, Keyspace, KeyspaceId, Member, Seed, Store, admin};
 
-use super::config::group_of;
-use super::directory::Kind;
-use super::error::BoxError;
-use super::node::blocking;
-use super::{Cluster, Error, Handle};
+use crate::cluster::admission::Admitted;
+use crate::cluster::config::group_of;
+use crate::cluster::error::BoxError;
+use crate::cluster::kind::{Kind, Layout};
+use crate::cluster::node::blocking;
+use crate::cluster::service::{History, Service};
+use crate::cluster::{Cluster, Error, Handle, Replicated};
 
 impl Cluster {
     /// Starts the node's leaderless store, with these keyspaces. Each key has three replicas, or `size` if that is less. A node keeps the
     /// zone with which it joined. `quorate-admin quorum` administers the store.
     ///
     /// Call it after the other services. Without data it waits until it has found the other nodes, for at most a day, so
-    /// call it beside [`run`](Self::run) while you [add](super::Config::adding) it.
+    /// call it beside [`run`](Self::run) while you [add](crate::cluster::Config::adding) it.
     ///
     /// Its file is `NAME.quorum.redb`, and has a [journal](RedbOptions::journal).
     ///
@@ -58,7 +62,9 @@ impl Cluster {
             opened.map_err(|error| Error::start(format!("the service `{name}`"), error))?;
         let was_damaged = damaged.exists();
         let await_restore = self.config.await_restore;
-        let (slot, may_form) = self.admit(&shared, name, Kind::QUORUM, has_data).await?;
+        let layout = Layout { kind: Kind::QUORUM, group: None };
+        let Admitted { mut slot, may_bootstrap: may_form, .. } =
+            self.admit(&shared, name, layout, has_data).await?;
         let is_marked = shared
             .directory
             .markers()
@@ -107,10 +113,61 @@ impl Cluster {
                 return Err(error);
             }
         };
-        let node = self.node_id();
-        slot.fill(store.clone(), server, move |store| store.view().is_member(node)).await.map(|()| store)
+        slot.keep(server);
+        slot.fill(Arc::new(Leaderless { store: store.clone(), node: self.node_id() })).await?;
+        Ok(store)
     }
 }
+
+struct Leaderless {
+    store: Store,
+    node: NodeId,
+}
+
+#[async_trait]
+impl Service for Leaderless {
+    fn has_data(&self) -> bool {
+        self.store.view().is_member(self.node)
+    }
+
+    fn health(&self) -> Result<(), Unhealthy> {
+        self.store.health()
+    }
+
+    async fn members(&self) -> Result<Vec<NodeId>, BoxError> {
+        Err(UNSUPPORTED.into())
+    }
+
+    async fn can_outlast_stop(&self) -> bool {
+        false
+    }
+
+    async fn hand_over(&self) {}
+
+    async fn reserve_stop(&self, time: Duration) -> Result<(), UnsafeToStop> {
+        self.store.reserve_stop(time).await
+    }
+
+    async fn drain(&self) {}
+
+    async fn shutdown(&self) -> Stop {
+        Handle::shutdown(&self.store).await
+    }
+
+    async fn remove_member(&self, _: NodeId) -> Result<(), BoxError> {
+        Err(UNSUPPORTED.into())
+    }
+
+    async fn back_up(&self, _: &Path, _: History) -> Result<(), BoxError> {
+        Err(UNSUPPORTED.into())
+    }
+
+    async fn verify(&self) -> Result<(), BoxError> {
+        Err(UNSUPPORTED.into())
+    }
+}
+
+const UNSUPPORTED: &str = "this kind of service does not support the call";
 
 /// Also returns whether the file has a member's or a restored state.
 fn open(path: &Path, has_peers: bool) -> Result<(Redb, bool), BoxError> {

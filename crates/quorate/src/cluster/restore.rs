@@ -1,0 +1,62 @@
+//! The backups that an operator has put into a node's directory, for a restore.
+//!
+//! `restore/NAME.backup` becomes `NAME.restoring` before the service stores anything, and `NAME.restored` afterwards. So a
+//! restore resumes after a crash, runs only once, and deletes no backup.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use quorate_core::InvalidConfig;
+use quorate_core::internal::fs::rename_durably;
+
+use super::Error;
+
+/// A backup that a service must restore before it serves.
+pub(super) struct StagedBackup {
+    path: PathBuf,
+    /// Whether an earlier process has begun the restore. Any data of the service on this node is then from this backup.
+    pub(super) is_resumed: bool,
+}
+
+impl StagedBackup {
+    /// Claims the service's backup, if the directory has one.
+    pub(super) fn claim(
+        directory: &Path,
+        service: &str,
+        has_data: bool,
+        await_restore: bool,
+    ) -> Result<Option<Self>, Error> {
+        let failed = |error| Error::start(format!("the restore of the service `{service}`"), error);
+        let staged = directory.join(FOLDER).join(format!("{service}.backup"));
+        let path = staged.with_extension("restoring");
+        let is_resumed = path.try_exists().map_err(failed)?;
+        if is_resumed {
+            return Ok(Some(Self { path, is_resumed }));
+        }
+        if !staged.try_exists().map_err(failed)? {
+            return Ok(None);
+        }
+        if has_data {
+            return Err(failed(io::Error::other(format!(
+                "this node has data of the service, and a restore needs an empty directory; to keep that data, move {} away",
+                staged.display()
+            ))));
+        }
+        // Without the setting, the other nodes could start the service empty.
+        let allowed = format!("true on all nodes, while {} is restored", staged.display());
+        InvalidConfig::require(await_restore, "await_restore", false, allowed)?;
+        rename_durably(&staged, &path).map_err(failed)?;
+        Ok(Some(Self { path, is_resumed }))
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Records that the service has stored all of the backup durably. It blocks.
+    pub(super) fn finish(self) -> io::Result<()> {
+        rename_durably(&self.path, &self.path.with_extension("restored"))
+    }
+}
+
+pub(super) const FOLDER: &str = "restore";

@@ -1,0 +1,74 @@
+//! The life cycle that each kind of service provides. The files in `kinds` implement it.
+
+use std::path::Path;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use quorate_core::NodeId;
+use quorate_driver::handle::{Stop, Unhealthy, UnsafeToStop};
+
+use super::Disagreement;
+use super::error::BoxError;
+
+/// This node's part of a running service.
+///
+/// Three duties need no call, so the method that starts a kind sets them up:
+///
+/// - It restores the backup that [admission](super::admission::Admitted) has found in the directory.
+/// - The service gives the place of a lost member to a new node, and never gives up an acknowledged write for that. If it
+///   cannot proceed, its health names the cause and the command.
+/// - The service's voters or replicas follow [`size`](super::Config::size).
+#[async_trait]
+pub(super) trait Service: Send + Sync {
+    /// Whether the service has formed or joined on this node.
+    fn has_data(&self) -> bool;
+
+    /// Succeeds once this node has loaded the service's data, and while its calls can succeed.
+    fn health(&self) -> Result<(), Unhealthy>;
+
+    /// The members that this node knows, which may include itself. It needs no majority.
+    async fn members(&self) -> Result<Vec<NodeId>, BoxError>;
+
+    /// The settings on which the service has found other nodes to differ.
+    fn disagreements(&self) -> Vec<Disagreement> {
+        Vec::new()
+    }
+
+    /// Whether the other nodes could serve without this node, at the latest after a [hand-over](Self::hand_over).
+    /// If no service says so, a stop does not wait.
+    async fn can_outlast_stop(&self) -> bool;
+
+    /// Gives a vote or data to the other nodes, if they cannot do without this node otherwise. A planned stop repeats the
+    /// call while [`reserve_stop`](Self::reserve_stop) refuses, so a failure is only logged.
+    async fn hand_over(&self);
+
+    /// As [`Replicated::reserve_stop`](super::Replicated::reserve_stop).
+    async fn reserve_stop(&self, time: Duration) -> Result<(), UnsafeToStop>;
+
+    /// Turns further calls of other processes away as not done, and waits until the accepted calls are answered. The
+    /// node limits the wait, and then calls [`shutdown`](Self::shutdown).
+    async fn drain(&self);
+
+    async fn shutdown(&self) -> Stop;
+
+    /// Removes a stopped node from the service, and returns once the service has all its copies without that node. It
+    /// succeeds if the node is no member. The caller limits the wait, and may repeat the call after an error.
+    async fn remove_member(&self, node: NodeId) -> Result<(), BoxError>;
+
+    /// Writes the whole service to one new file, with each write that was acknowledged before the call.
+    async fn back_up(&self, file: &Path, history: History) -> Result<(), BoxError>;
+
+    /// Reads the files that the service has beside the node's log, and checks their checksums.
+    async fn verify(&self) -> Result<(), BoxError>;
+}
+
+/// Whether a backup has the history of a key-value store.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum History {
+    Included,
+    #[cfg_attr(
+        not(feature = "kv-redb"),
+        expect(dead_code, reason = "only scheduled backups have the option")
+    )]
+    Omitted,
+}
