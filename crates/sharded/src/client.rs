@@ -42,7 +42,7 @@ use crate::{Error, Shard, Status};
 /// Each call is linearizable, and retries through elections, splits, merges and moves until its
 /// [timeout](ClientConfig::timeout). It can then fail with [`Error::Unavailable`] or [`Error::Indeterminate`].
 ///
-/// A remote client stays with the cluster that it first reaches.
+/// A remote client stays with the cluster that it first reaches. It follows one that was restored from a backup of its `quorate::Cluster`.
 #[doc(alias = "router")]
 pub struct Client<S>(pub(crate) Arc<Shared>, PhantomData<fn() -> S>);
 
@@ -92,7 +92,7 @@ impl Checkable for ClientConfig {
 
 pub(crate) struct Shared {
     nodes: Nodes,
-    router: OnceCell<Mutex<Router<Nodes>>>,
+    router: OnceCell<Mutex<Routes>>,
     timeout: Duration,
     turns: Semaphore,
     /// The latest ticket of each idle session, and the source of new sessions' IDs.
@@ -100,6 +100,19 @@ pub(crate) struct Shared {
     /// The highest logical clock that a range has reported.
     clock: AtomicU64,
 }
+
+/// The cached map of one cluster.
+#[derive(Clone)]
+struct Routes {
+    router: Router<Nodes>,
+    /// The cluster's Raft instance, or 0.
+    instance: u64,
+}
+
+/// The client has followed a restored cluster, whose map has nothing to do with the cached one.
+#[derive(Debug, thiserror::Error)]
+#[error("the cluster has been restored")]
+struct Restored;
 
 /// What a call takes to the range of its key.
 enum Payload {
@@ -180,7 +193,7 @@ impl<S: Shard> Client<S> {
 
     /// The range of `key` as this client last saw it, to group keys into batches. `None` before the first call.
     pub fn range_of(&self, key: impl AsRef<[u8]>) -> Option<Partition> {
-        self.0.router.get().map(|router| lock(router).route(key.as_ref()).partition)
+        self.0.router.get().map(|routes| lock(routes).router.route(key.as_ref()).partition)
     }
 
     /// Reads the cluster's current state, and asks the ranges' leaders for their sizes.
@@ -365,7 +378,10 @@ impl Shared {
         let first =
             async || self.route(self.ask_until_answered(&Request::Map, attempts).await?).map(Mutex::new);
         let current = self.router.get_or_try_init(first).await?;
-        let attempt = |Route { partition, node, .. }| async move {
+        let attempt = |Route { partition, node, .. }, instance| async move {
+            if instance != self.nodes.instance() {
+                return Err(Restored);
+            }
             let forward = {
                 let mut attempts = lock(attempts);
                 attempts.sent += 1;
@@ -401,12 +417,19 @@ impl Shared {
                 attempts.cause =
                     Some(format!("range {partition} did not serve it; the last to fail was {cause}"));
             }
-            Ok::<_, std::convert::Infallible>(answer)
+            Ok(answer)
         };
         loop {
-            let router = lock(current).clone();
-            match router.call(key, attempt).await {
+            let Routes { router, instance } = lock(current).clone();
+            match router.call(key, |route| attempt(route, instance)).await {
                 Ok(served) => return Ok(served),
+                Err(CallError::Request(Restored)) => {
+                    // Another call may have fetched the new map.
+                    if lock(current).instance != self.nodes.instance() {
+                        let whole = self.ask_until_answered(&Request::Map, attempts).await?;
+                        *lock(current) = self.route(whole)?;
+                    }
+                }
                 // A forced recovery of the metadata can take the map back, and a router ignores an older one.
                 Err(CallError::Redirects { .. }) => {
                     if let Ok(whole @ Whole { .. }) = self.nodes.call_any(&Request::Map).await {
@@ -420,8 +443,9 @@ impl Shared {
         }
     }
 
-    fn route(&self, Whole { map, nodes }: Whole) -> Result<Router<Nodes>, Error> {
+    fn route(&self, Whole { map, nodes, lineage }: Whole) -> Result<Routes, Error> {
         self.nodes.learn(&nodes);
+        self.nodes.learn_instance(&lineage);
         let mut config = router::Config::default();
         let limit = self.nodes.peers.timeout;
         config.seed = lock(&self.sessions).1.next_u64();
@@ -429,7 +453,9 @@ impl Shared {
         config.avoid_for = limit;
         config.backoff_max = self.pause();
         config.backoff_min = config.backoff_min.min(config.backoff_max);
-        Router::new(map, self.nodes.clone(), config).map_err(|error| Error::Rejected(error.to_string()))
+        let router = Router::new(map, self.nodes.clone(), config);
+        let router = router.map_err(|error| Error::Rejected(error.to_string()))?;
+        Ok(Routes { router, instance: self.nodes.instance() })
     }
 
     async fn ask<T: DeserializeOwned>(&self, request: &Request) -> Result<T, Error> {

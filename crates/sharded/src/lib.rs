@@ -14,6 +14,13 @@ pub mod handle {
         UnsafeToStop, Watch,
     };
 }
+#[doc(hidden)]
+pub mod internal {
+    //! For `quorate` only.
+
+    pub use crate::server::managed::ManagedServer;
+    pub use crate::types::config::Managed;
+}
 pub mod manual {
     //! How to run a cluster, and how it works.
 

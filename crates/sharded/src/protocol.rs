@@ -105,6 +105,11 @@ pub(crate) struct ReplicaState {
 }
 
 impl Request {
+    /// Whether a client routes it to the range of a key, and so its answer is [`Served`].
+    pub(crate) fn is_for_key(&self) -> bool {
+        matches!(self, Self::Call { .. } | Self::VersionedCall { .. } | Self::Backup { .. })
+    }
+
     /// The least that the caller needs.
     pub(crate) fn access(&self) -> Access {
         match self {
@@ -156,6 +161,10 @@ pub(crate) struct Directory<M> {
     pub(crate) map: M,
     /// The address of each node, and whether it answers.
     pub(crate) nodes: BTreeMap<u64, (String, bool)>,
+    /// The Raft instances of the metadata groups from which the cluster was restored, and last its own. Only a managed server
+    /// sends them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) lineage: Vec<u64>,
 }
 
 pub(crate) type Whole = Directory<PartitionMap>;

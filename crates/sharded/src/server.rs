@@ -7,22 +7,25 @@ mod downloads;
 mod handlers;
 mod health;
 mod launcher;
+pub(crate) mod managed;
 mod members;
 mod range_node;
+mod registration;
 mod replacement;
 mod replicas;
 mod reports;
 mod shard_type;
 mod stop_checks;
 mod storage;
+mod successor;
 pub(crate) mod trial;
 mod views;
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::fmt;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
@@ -34,11 +37,11 @@ use quorate_raft::config::Draws;
 use quorate_raft::error::{self, Misconfiguration};
 use quorate_raft::links::TransportGroups;
 use quorate_raft::status::StopReason;
-use quorate_raft::{Log, Node, ProposeError, SerdeStateMachine};
+use quorate_raft::{Log, Node};
 use quorate_transport::{NodeIdentity, Transport};
 use quorate_wal::Disk;
-use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::sync::{Notify, RwLock, watch};
+use tokio::time::{Instant, timeout};
 
 use self::downloads::Downloads;
 use self::launcher::Launcher;
@@ -47,14 +50,14 @@ use self::shard_type::ShardType;
 use self::storage::Store;
 use crate::protocol::{PROTOCOL, Peers, ReplicaState, Reports};
 use crate::state::machine::{Entry, Machine};
-use crate::state::metadata::{Command, Metadata, Rejection, recovery};
+use crate::state::metadata::{Command, Metadata, RESIZE_VERSION, Rejection};
 use crate::types::blocking::lock;
 use crate::{Client, ClientConfig, Config, Event, Shard, StartError, Status, client};
 
 /// One process of a sharded service. It hosts the replicas that the cluster assigns to it. Dropping it stops it.
 ///
 /// As a [`Handle`], it is healthy while it is a member of the metadata group that is in touch with a leader, the first
-/// range exists, and it has its vote in each of its ranges that has a majority. It is not while a replica is damaged or has failed
+/// range exists, and it has its data and its vote in each of its ranges that has a majority. It is not while a replica is damaged or has failed
 /// a migration, nor during a restore. A new node also waits until the replicas of silent nodes are replaced. Its status is its own copy of the metadata, which may be behind.
 ///
 /// It stops if its disk fails, or if the program cannot read a range's data. A panic in [`Shard::apply`] stops only that
@@ -105,6 +108,16 @@ pub(crate) struct Shared {
     reserving: tokio::sync::Mutex<()>,
     /// Until then it may stop, and so starts no new replica.
     reserved_until: Mutex<Instant>,
+    /// Until then it gives its replicas away.
+    leaving_until: Mutex<Instant>,
+    /// Whether it turns the calls of other processes away, because it is about to stop.
+    refuses_calls: AtomicBool,
+    /// Each such call holds a read lock until it is answered.
+    accepted_calls: RwLock<()>,
+    /// Why this node's own restore has last failed.
+    restore_failure: Mutex<Option<String>>,
+    /// The Raft instance of the metadata group, once it is known.
+    instance: OnceLock<u64>,
 }
 
 /// The parts of a [`Server`] that has just started.
@@ -202,7 +215,10 @@ fn start(
         let mut launcher =
             Launcher { node: id, groups: TransportGroups::new(transport.clone())?, store, rng: rng.fork() };
         let mut raft = config.of_metadata();
-        let machine = Machine::new(Metadata::default(), |_| {});
+        let mut machine = Machine::new(Metadata::default(), |_| {});
+        if config.managed.is_some() {
+            machine.version = RESIZE_VERSION;
+        }
         raft.seed.iter_mut().for_each(|seed| seed.may_bootstrap &= first_replicas.is_empty());
         let metadata =
             launcher.prepare(raft, METADATA_REPLICA).start(machine).await.inspect_err(|error| {
@@ -236,6 +252,11 @@ fn start(
                 reports: Mutex::default(),
                 reserving: tokio::sync::Mutex::default(),
                 reserved_until: Mutex::new(Instant::now()),
+                leaving_until: Mutex::new(Instant::now()),
+                refuses_calls: AtomicBool::new(false),
+                accepted_calls: RwLock::default(),
+                restore_failure: Mutex::default(),
+                instance: OnceLock::new(),
                 detector: Arc::new(Mutex::new(detector)),
                 publisher: Publisher::new(Status { is_stale: true, ..Status::default() }),
             }
@@ -285,6 +306,7 @@ impl Shared {
             result = views::follow_metadata(self, launcher) => result,
             result = views::store_metadata(self) => result,
             result = self.stay_registered() => result,
+            result = self.keep_record_current() => result,
             result = coordinator::run(self) => result,
             result = reports::measure(self) => result,
             result = members::maintain(self) => result,
@@ -302,83 +324,6 @@ impl Shared {
 
     fn boot(&self) -> u64 {
         self.peers.transport.local().boot.get()
-    }
-
-    pub(crate) fn is_registered(&self, metadata: &Metadata) -> bool {
-        metadata.nodes.get(&self.id).is_some_and(|member| member.boot == self.boot())
-    }
-
-    /// Records this process in the metadata, and again if a delayed command overwrites it. It leaves the metadata group once
-    /// it is drained.
-    async fn stay_registered(&self) -> Result<Infallible, BoxError> {
-        let mut view = self.view.subscribe();
-        loop {
-            view.wait_for(|metadata| !self.is_registered(metadata) || metadata.is_drained(self.id)).await?;
-            if self.is_registered(&self.view()) {
-                if self.metadata.leave().await.is_ok() {
-                    return std::future::pending().await;
-                }
-            } else {
-                match self.register().await {
-                    Ok(Ok(())) => {}
-                    Ok(Err(rejection)) => {
-                        // The autopilot removes it later if this fails.
-                        if self.view().replicas_on(self.id) == 0 && matches!(rejection, Rejection::Removed(_))
-                        {
-                            let _ = self.metadata.leave().await;
-                        }
-                        return Err(rejection.into());
-                    }
-                    Err(error) => tracing::debug!(%error, "cannot register with the cluster yet"),
-                }
-            }
-            sleep(self.config.interval / 4).await;
-        }
-    }
-
-    async fn register(&self) -> Result<Result<(), Rejection>, BoxError> {
-        self.metadata.wait(|status| status.leader.is_some()).await?;
-        self.record_recovery().await?;
-        let metadata = self.metadata.read(|metadata| Metadata::clone(metadata)).await?;
-        self.check_known(&metadata)?;
-        let is_new = metadata.nodes.get(&self.id).is_some_and(|member| member.is_new)
-            || (self.may_be_new.load(Ordering::Relaxed)
-                && metadata.catalog.is_some()
-                && metadata.replicas_on(self.id) == 0);
-        self.join(is_new).await
-    }
-
-    async fn join(&self, is_new: bool) -> Result<Result<(), Rejection>, BoxError> {
-        // A transport that listens on all interfaces learns its address from the seed.
-        let recorded = self.metadata.local_members().await?.get(self.id).map(|member| member.address.clone());
-        let address =
-            self.peers.transport.advertised_address().or(recorded).ok_or("this node has no address")?;
-        let zone = self.config.raft.seed.as_ref().and_then(|seed| seed.zone.clone()).unwrap_or_default();
-        self.propose(Command::Join {
-            node: self.id,
-            address,
-            zone,
-            boot: self.boot(),
-            replicas: self.config.replicas,
-            version: self.shard_type.version,
-            is_new,
-        })
-        .await
-    }
-
-    /// Records a forced recovery of the metadata group, before this node can be healthy or coordinate.
-    async fn record_recovery(&self) -> Result<(), BoxError> {
-        let Some(id) = self.metadata.recovery_id().await else { return Ok(()) };
-        let command = || Entry::new(Command::Recovery(recovery::Command::Metadata(id)));
-        match self.metadata.propose(command()).await {
-            // No node of release 0.1.2 is left to wait for.
-            Err(error @ ProposeError::VersionRequired { .. }) if self.config.raft.format_revision > 0 => {
-                self.metadata.commit_version(Metadata::APPLICATION_VERSION).await?;
-                Err(error.into())
-            }
-            Err(ProposeError::VersionRequired { .. }) => Ok(()),
-            result => Ok(result??),
-        }
     }
 }
 

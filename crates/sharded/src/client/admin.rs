@@ -81,7 +81,7 @@ impl<S: Shard> Client<S> {
 }
 
 impl Shared {
-    fn drain(&self, node: NodeId) -> BoxFuture<'_, Result<(), Error>> {
+    pub(crate) fn drain(&self, node: NodeId) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             // A node's own client must know the other nodes, because its node leaves the metadata group before the drain ends.
             self.metadata().await?;

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use super::admin::{accepted, in_doubt};
 use super::{Client, Payload, Shared};
 use crate::client::backup_file::{Reader, Writer, file_error};
-use crate::protocol::{Acted, Admin, Request};
+use crate::protocol::{Acted, Admin, Request, Whole};
 use crate::state::metadata::{Metadata, Restore};
 use crate::state::range::{Page, Part, RestoreStep};
 use crate::types::blocking::{blocking, lock};
@@ -63,9 +63,11 @@ impl Shared {
         Box::pin(async move {
             let id = lock(&self.sessions).1.next_u64();
             let failed = |error| file_error(&path, error);
+            let Whole { lineage, .. } = self.ask(&Request::Map).await?;
             let target = path.clone();
             let create = move || {
-                NewFile::create(&target).and_then(|new| Ok((Writer::new(new.file.try_clone()?, id)?, new)))
+                NewFile::create(&target)
+                    .and_then(|new| Ok((Writer::new(new.file.try_clone()?, id, &lineage)?, new)))
             };
             let (mut writer, new) = blocking(false, create).await.map_err(failed)?;
             let mut next = Some(Bytes::new());
@@ -80,7 +82,7 @@ impl Shared {
         })
     }
 
-    fn restore_from<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, Result<(), Error>> {
+    pub(crate) fn restore_from<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             let source = path.to_owned();
             let verify = move || {
@@ -92,8 +94,10 @@ impl Shared {
             let ((starts, versions), reader) =
                 blocking(false, verify).await.map_err(|error| file_error(path, error))?;
             check_target(&self.metadata().await?, reader.id, versions.last().copied().unwrap_or(0))?;
-            let restore =
-                |starts, is_finished| Admin::Restore(Restore { backup: reader.id, starts, is_finished });
+            let restore = |starts, is_finished| {
+                let lineage = reader.lineage.clone();
+                Admin::Restore(Restore { backup: reader.id, starts, is_finished, lineage })
+            };
             let finish = restore(BTreeSet::new(), true);
             let mut bytes = 0;
             let batches = Vec::from_iter(starts.split_inclusive(|start| {

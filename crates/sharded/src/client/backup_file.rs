@@ -1,8 +1,11 @@
-//! A backup file, version 1. Integers are little-endian.
+//! A backup file, version 1 or 2. Integers are little-endian.
 //!
 //! It has a magic prefix, the version (`u8`) and a random ID (`u64`). A part for each range follows, in key order: the application
 //! version (`u32`), the lengths of the end key and of the contents (`u64` each), those two, and a CRC-32C of all earlier bytes except
 //! checksums. A part starts at the end key of the previous one. The last has no end key.
+//!
+//! Version 2 has a lineage after the ID: a count (`u8`), and that many Raft instances (`u64` each). The clients of those clusters follow
+//! the one that is restored from the file. A backup without a lineage is written as version 1.
 
 use std::fs::File;
 use std::io::{self, BufReader, ErrorKind, Read, Write};
@@ -20,9 +23,15 @@ pub(crate) struct Writer<W> {
 }
 
 impl<W: Write> Writer<W> {
-    pub(crate) fn new(out: W, id: u64) -> io::Result<Self> {
+    pub(crate) fn new(out: W, id: u64, lineage: &[u64]) -> io::Result<Self> {
+        let version = if lineage.is_empty() { VERSION } else { LINEAGE_VERSION };
+        let mut head = [MAGIC, &[version], &id.to_le_bytes()].concat();
+        if version == LINEAGE_VERSION {
+            head.push(u8::try_from(lineage.len()).map_err(|_| invalid("the server's lineage is too long"))?);
+            head.extend(lineage.iter().flat_map(|instance| instance.to_le_bytes()));
+        }
         let mut writer = Self { out, checksum: 0 };
-        writer.put(&[MAGIC, &[VERSION], &id.to_le_bytes()].concat()).map(|()| writer)
+        writer.put(&head).map(|()| writer)
     }
 
     pub(crate) fn append(&mut self, Part { keys, application_version, contents }: &Part) -> io::Result<()> {
@@ -43,6 +52,7 @@ impl<W: Write> Writer<W> {
 pub(crate) struct Reader<R = BufReader<File>> {
     input: R,
     pub(crate) id: u64,
+    pub(crate) lineage: Vec<u64>,
     checksum: u32,
     start: Option<Bytes>,
 }
@@ -55,17 +65,24 @@ impl Reader {
 
 impl<R: Read> Reader<R> {
     fn new(input: R) -> io::Result<Self> {
-        let mut reader = Self { input, id: 0, checksum: 0, start: Some(Bytes::new()) };
+        let mut reader = Self { input, id: 0, lineage: Vec::new(), checksum: 0, start: Some(Bytes::new()) };
         match reader.take_bytes(MAGIC.len() as u64) {
             Err(error) if error.kind() != ErrorKind::InvalidData => return Err(error),
             Ok(magic) if magic == MAGIC => {}
             _ => return Err(invalid("it is not a backup of quorate-sharded")),
         }
         let mut head = reader.take_bytes(9)?;
-        if head.get_u8() != VERSION {
+        let version = head.get_u8();
+        if version != VERSION && version != LINEAGE_VERSION {
             return Err(invalid("this release does not know its format"));
         }
         reader.id = head.get_u64_le();
+        if version == LINEAGE_VERSION {
+            for _ in 0..reader.take_bytes(1)?.get_u8() {
+                let instance = reader.take_bytes(8)?.get_u64_le();
+                reader.lineage.push(instance);
+            }
+        }
         Ok(reader)
     }
 
@@ -117,6 +134,7 @@ fn invalid(cause: &str) -> io::Error {
 
 const MAGIC: &[u8] = b"quorate-sharded-backup\0";
 const VERSION: u8 = 1;
+const LINEAGE_VERSION: u8 = 2;
 const DAMAGED: &str = "it is damaged or truncated; use another copy";
 
 #[cfg(test)]
@@ -144,19 +162,38 @@ mod tests {
 
     #[test]
     fn the_layout_is_frozen() {
-        let mut writer = Writer::new(Vec::new(), 7).unwrap();
+        let mut writer = Writer::new(Vec::new(), 7, &[]).unwrap();
         parts().iter().try_for_each(|part| writer.append(part)).unwrap();
         assert_eq!(writer.out.escape_ascii().to_string(), FROZEN.escape_ascii().to_string());
         assert_eq!(read(FROZEN).unwrap(), parts());
     }
 
+    fn with_lineage() -> Vec<u8> {
+        let mut writer = Writer::new(Vec::new(), 7, &[8, 9]).unwrap();
+        parts().iter().try_for_each(|part| writer.append(part)).unwrap();
+        writer.out
+    }
+
+    #[test]
+    fn the_lineage_of_version_2_is_frozen() {
+        let head =
+            b"quorate-sharded-backup\0\x02\x07\0\0\0\0\0\0\0\x02\x08\0\0\0\0\0\0\0\x09\0\0\0\0\0\0\0\x03";
+        let bytes = with_lineage();
+        assert!(bytes.starts_with(head), "{}", bytes.escape_ascii());
+        assert_eq!(Reader::new(&bytes[..]).unwrap().lineage, [8, 9]);
+        assert_eq!(read(&bytes).unwrap(), parts());
+    }
+
     proptest! {
         #[test]
-        fn any_damage_is_found(at in 0..FROZEN.len(), bits in 1..=u8::MAX) {
-            let mut flipped = FROZEN.to_vec();
-            flipped[at] ^= bits;
-            prop_assert!(read(&flipped).is_err() && read(&FROZEN[..at]).is_err());
-            prop_assert!(read(&[FROZEN, &[bits]].concat()).is_err());
+        fn any_damage_is_found(at: prop::sample::Index, bits in 1..=u8::MAX) {
+            for intact in [FROZEN, &with_lineage()] {
+                let at = at.index(intact.len());
+                let mut flipped = intact.to_vec();
+                flipped[at] ^= bits;
+                prop_assert!(read(&flipped).is_err() && read(&intact[..at]).is_err());
+                prop_assert!(read(&[intact, &[bits]].concat()).is_err());
+            }
         }
     }
 }

@@ -1,8 +1,11 @@
 //! The servers that a client asks for the map and the metadata.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
+use futures_util::FutureExt;
+use futures_util::future::select_ok;
 use quorate_core::NodeId;
 use quorate_partition::router::MapSource;
 use quorate_partition::{BoxError, Delta};
@@ -18,12 +21,21 @@ pub(super) struct Nodes {
     pub(super) peers: Peers,
     /// The nodes that answer, as the cluster last reported.
     known: Arc<Mutex<VecDeque<NodeId>>>,
+    /// The fetches that have begun since the last one was answered.
+    unanswered: Arc<AtomicUsize>,
+    /// The Raft instance of the cluster that has last named one, or 0.
+    instance: Arc<AtomicU64>,
 }
 
 impl Nodes {
     pub(super) fn new(peers: Peers) -> Self {
         let known = VecDeque::from_iter(peers.seeds.is_none().then(|| peers.transport.local().node));
-        Self { peers, known: Arc::new(Mutex::new(known)) }
+        Self {
+            peers,
+            known: Arc::new(Mutex::new(known)),
+            unanswered: Arc::default(),
+            instance: Arc::default(),
+        }
     }
 
     /// Tries each known node once, and then a seed. Each attempt goes to the next node, so one that is cut off cannot keep
@@ -38,7 +50,15 @@ impl Nodes {
                 Err(error) => failure = error.to_string(),
             }
         }
-        let seeds = self.peers.seeds.as_ref().ok_or(Error::Unavailable(failure))?;
+        if self.peers.seeds.is_none() {
+            return Err(Error::Unavailable(failure));
+        }
+        self.call_seed(request).await
+    }
+
+    async fn call_seed<T: DeserializeOwned>(&self, request: &Request) -> Result<T, Error> {
+        let seeds = self.peers.seeds.as_ref().ok_or_else(|| Error::Unavailable("there is no seed".into()))?;
+        let count = lock(&self.known).len();
         let choice = seeds.current().await.map_err(|error| match error {
             AddressError::Refused { .. } if count == 0 => Error::Refused(error.to_string()),
             error => Error::Unavailable(error.to_string()),
@@ -50,6 +70,16 @@ impl Nodes {
     /// Why the nodes refuse this client's credential, if they do.
     pub(super) fn refusal(&self) -> Option<String> {
         self.peers.seeds.as_ref()?.refusal()
+    }
+
+    pub(super) fn instance(&self) -> u64 {
+        self.instance.load(Ordering::Relaxed)
+    }
+
+    /// Records the instance of the cluster that has answered with this lineage. Returns whether that is another one.
+    pub(super) fn learn_instance(&self, lineage: &[u64]) -> bool {
+        let instance = lineage.last().copied().unwrap_or(0);
+        self.instance.swap(instance, Ordering::Relaxed) != instance
     }
 
     fn next(&self) -> Option<NodeId> {
@@ -79,9 +109,18 @@ impl Nodes {
 
 impl MapSource for Nodes {
     async fn fetch(&self, since: u64) -> Result<Delta, BoxError> {
-        let Changes { map, nodes } = self.call_any(&Request::Delta(since)).await?;
+        let request = Request::Delta(since);
+        let mut calls = vec![self.call_any(&request).boxed()];
+        // The router ends a fetch before a silent node has timed out. If all nodes are gone, the seed would never have its turn.
+        let unanswered = self.unanswered.fetch_add(1, Ordering::Relaxed);
+        if unanswered > 0 && self.peers.seeds.is_some() {
+            calls.push(self.call_seed(&request).boxed());
+        }
+        let (Changes { map, nodes, lineage }, _) = select_ok(calls).await?;
+        self.unanswered.store(0, Ordering::Relaxed);
+        let is_successor = !lineage.is_empty() && self.learn_instance(&lineage);
         // A node that is behind may have old addresses.
-        if map.version() >= since {
+        if is_successor || map.version() >= since {
             self.learn(&nodes);
         }
         Ok(map)

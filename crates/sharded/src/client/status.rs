@@ -10,7 +10,7 @@ use crate::state::metadata::{Health, Metadata, State};
 #[derive(Clone, PartialEq, Debug, Default)]
 #[non_exhaustive]
 pub struct Status {
-    /// Each node that has ever joined, in order of ID.
+    /// Each node that has ever joined, in order of ID. A `quorate::Cluster` leaves out a node that it has removed for its silence.
     pub nodes: Vec<NodeStatus>,
     /// The ranges in key order. There are none until [`replicas`](crate::Config::replicas) nodes have joined.
     pub ranges: Vec<RangeStatus>,
@@ -58,7 +58,7 @@ pub enum NodeState {
     /// It has been silent for [`down_after`](crate::Config::down_after), and keeps its replicas.
     Down,
     /// It has been silent for [`dead_after`](crate::Config::dead_after), or is silent while it is drained. Its replicas
-    /// are replaced. It may still return.
+    /// are replaced. It may still return. In a `quorate::Cluster` with a spare, a node is dead after about 10 s.
     Dead,
     /// Its replicas are moving away.
     Draining,
@@ -149,7 +149,8 @@ impl Status {
     }
 
     pub(crate) fn of(metadata: &Metadata) -> Self {
-        let nodes = metadata.nodes.iter().map(|(&id, member)| NodeStatus {
+        let listed = metadata.nodes.iter().filter(|(node, _)| !metadata.is_forgotten(**node));
+        let nodes = listed.map(|(&id, member)| NodeStatus {
             id: id.into(),
             address: member.address.clone(),
             zone: member.zone.clone(),

@@ -49,8 +49,8 @@ fn calls_and_answers_are_frozen() {
         line(Served::HandingOver(redirect())),
         line(Served::Expired { clock: 5 }),
         line(Served::Rejected("r".into())),
-        line(Whole { map: map.clone(), nodes: nodes() }),
-        line(Changes { map: map.delta_since(0), nodes: nodes() }),
+        line(Whole { map: map.clone(), nodes: nodes(), lineage: Vec::new() }),
+        line(Changes { map: map.delta_since(0), nodes: nodes(), lineage: Vec::new() }),
         line(Acted::Done),
         line(Acted::Exported(page())),
         line(Acted::Imported(7)),
@@ -76,4 +76,34 @@ fn the_call_and_the_report_of_a_dispute_are_frozen() {
         is_disputed: true,
     };
     assert!(line(report).ends_with(r"\xe9\x0bis_disputed\xe2\xee"));
+}
+
+#[test]
+fn the_additions_for_a_managed_server_are_frozen() {
+    use crate::state::metadata::{Command, Health, Member, State};
+
+    let resize = line(Command::Resize { from: 1, to: 3 });
+    assert_eq!(resize, r"\xffQSD\x01\xfe\xfd\xff\xed\xe9\x06Resize\xec\xe9\x04from\x01\xe9\x02to\x03\xee");
+    let ends_with = |line: String, end: &str| assert!(line.ends_with(end), "{line}");
+    let join = Command::Join {
+        node: 1,
+        address: String::new(),
+        zone: String::new(),
+        boot: 2,
+        replicas: 3,
+        version: 4,
+        is_new: false,
+        size: Some(5),
+        is_leaving: true,
+    };
+    ends_with(line(join), r"\xe9\x04size\xe4\x05\xe9\nis_leaving\xe2\xee");
+    let observe =
+        Command::Observe { node: 1, health: Health::Dead, silence: Duration::ZERO, is_forgotten: true };
+    ends_with(line(observe), r"\xe9\x0cis_forgotten\xe2\xee");
+    let active = Member::new(String::new(), 1, State::Active);
+    let member = Member { size: Some(5), is_leaving: true, is_forgotten: true, ..active };
+    ends_with(line(member), r"\xe9\x04size\xe4\x05\xe9\nis_leaving\xe2\xe9\x0cis_forgotten\xe2\xee");
+    let lineage = r"\xe9\x07lineage\xeb\x06\xee\xee";
+    ends_with(line(Directory { map: (), nodes: BTreeMap::new(), lineage: vec![6] }), lineage);
+    ends_with(line(Restore { backup: 1, starts: [].into(), is_finished: true, lineage: vec![6] }), lineage);
 }

@@ -8,6 +8,7 @@ mod leaders;
 mod monitor;
 mod plans;
 mod recovery;
+mod sizing;
 mod steps;
 
 use std::collections::BTreeSet;
@@ -15,7 +16,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use quorate_partition::executor::{EventKind, Executor, RunningExecutor};
-use quorate_partition::{BoxError, Handle, Step};
+use quorate_partition::{BoxError, Handle, NodeId, Step};
 use quorate_raft::members::Change;
 use quorate_raft::status::RoleKind;
 use tokio::time::{Instant, sleep};
@@ -55,6 +56,7 @@ async fn coordinate(server: &Arc<Shared>) -> Result<Infallible, BoxError> {
         stop = executor.stopped() => Err(format!("the executor stopped: {stop}").into()),
         result = monitor.run(server) => result,
         never = repeat(server, || remove_drained_nodes(server)) => Ok(never),
+        never = repeat(server, || sizing::follow_size(server)) => Ok(never),
         never = repeat(server, || recovery::settle(server)) => Ok(never),
         never = repeat(server, || recovery::discard_salvage(server)) => Ok(never),
         never = repeat(server, || recovery::survey(server, elected)) => Ok(never),
@@ -113,7 +115,7 @@ async fn rebalance(
         return Ok(server.propose(Command::Recovery(metadata::recovery::Command::KeepLast(range))).await??);
     }
     // Only stuck steps are left, so this rolls back no sound copy.
-    let is_unfit = |node| !view.stays(node) || view.is_outdated(node);
+    let is_unfit = |node: NodeId| !view.stays(node) || view.is_outdated(node) || view.is_leaving(node.get());
     if view.steps().any(|step| matches!(step, Step::AddReplica { node, .. } if is_unfit(*node))) {
         return Ok(executor.cancel().await?);
     }

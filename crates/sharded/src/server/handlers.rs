@@ -1,5 +1,6 @@
 //! Answers the calls of clients and of the coordinator.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
@@ -12,6 +13,7 @@ use tokio::time::timeout;
 use super::Shared;
 use super::calls::Call;
 use super::range_node::{Control, RangeNode};
+use super::successor::Lineage;
 use crate::protocol::{
     Acted, Action, Directory, LOWER_VERSION, Local, Request, Served, Target, frame, unframe,
 };
@@ -33,13 +35,19 @@ pub(super) async fn respond(
         let request: Request = unframe(&body)
             .and_then(|it| decode(&it))
             .map_err(|cause| Status::new(StatusCode::Rejected, cause))?;
+        // The lock comes first, so that a stop either waits for this call or is seen by it.
+        let accepted = request.is_for_key().then(|| server.accepted_calls.try_read().ok());
+        let is_turned_away = accepted
+            .as_ref()
+            .is_some_and(|guard| guard.is_none() || server.refuses_calls.load(Ordering::SeqCst));
         // A client retries after a status, so it gets a denial as an answer.
         let answer = match (access.require(request.access()), request) {
+            (Ok(()), _) if is_turned_away => encode(&Served::Redirect(Redirect::Unavailable)),
             (Ok(()), request) => {
                 let from = (access == Access::Member).then_some(from);
                 server.clone().answer(from, request).await.map_err(|error| error.to_string())
             }
-            (Err(denied), Request::Call { .. } | Request::VersionedCall { .. } | Request::Backup { .. }) => {
+            (Err(denied), request) if request.is_for_key() => {
                 encode(&Served::Rejected(denied.text().to_owned()))
             }
             (Err(_), Request::Drain(_)) => encode(&Err::<(), _>(Rejection::Forbidden)),
@@ -48,7 +56,10 @@ pub(super) async fn respond(
         };
         answer.and_then(|it| frame(&it)).map_err(|cause| Status::new(StatusCode::Failed, cause))
     };
-    server.metadata.answer_pinned(body, answer).await
+    match server.check_lineage(body) {
+        Lineage::Request(body) => server.metadata.answer_pinned(body, answer).await,
+        Lineage::Reply(reply) => Ok(reply.into()),
+    }
 }
 
 impl Local for Shared {
@@ -92,13 +103,18 @@ impl Shared {
             Request::Call { .. } | Request::VersionedCall { .. } => {
                 unreachable!("the shard type answers these")
             }
-            Request::Map => encode(&Directory { map: map()?, nodes: view.directory() }),
-            Request::Delta(since) => {
-                encode(&Directory { map: map()?.delta_since(since), nodes: view.directory() })
+            Request::Map => {
+                encode(&Directory { map: map()?, nodes: view.directory(), lineage: self.lineage(&view) })
             }
+            Request::Delta(since) => encode(&Directory {
+                map: map()?.delta_since(since),
+                nodes: view.directory(),
+                lineage: self.lineage(&view),
+            }),
             Request::Metadata => encode(&self.metadata.read(|metadata| Metadata::clone(metadata)).await?),
             Request::View => encode(map().map(|_| &*view)?),
             Request::Drain(node) if may_administer => {
+                self.resize(Some(node)).await?;
                 encode(&self.propose(metadata::Command::Drain { node, is_closing: true }).await?)
             }
             Request::Drain(_) => encode(&Err::<(), _>(Rejection::Forbidden)),

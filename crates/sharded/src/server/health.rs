@@ -3,9 +3,10 @@
 use std::sync::atomic::Ordering;
 
 use quorate_driver::handle::{Handle, Unhealthy};
-use quorate_partition::Step;
+use quorate_partition::{PartitionId, Step};
 use quorate_raft::status::Availability;
 
+use super::replacement::without_majority;
 use super::{STARTING, Shared};
 use crate::state::metadata::Metadata;
 use crate::state::metadata::recovery::Source;
@@ -17,19 +18,21 @@ impl Shared {
         if view.is_drained(self.id) {
             return Err(Unhealthy::new("this node is drained and can be stopped"));
         }
-        let without_majority = || self.without_vote(&view).find(|(it, _)| !view.has_majority(it));
-        if let Some((range, _)) = self.metadata.status().has_damaged_log.then(without_majority).flatten() {
+        let lost = || self.without_vote(&view).find(|(it, _)| !view.has_majority(it));
+        if let Some((range, _)) = self.metadata.status().has_damaged_log.then(lost).flatten() {
             return Err(Unhealthy::new(format!(
                 "the corrupt log cannot heal until {range} has a majority or is recovered"
             )));
         }
         self.metadata.health()?;
         let problem = self.cluster_problem(&view).or_else(|| self.replica_problem(&view));
+        // In a `Cluster`, a node that cannot get its data must hold up the replacement of the next node.
+        let problem = problem.or_else(|| self.config.managed.and_then(|_| self.unrepairable_replica(&view)));
         problem.or_else(|| lock(&self.obstacle).clone()).map_or(Ok(()), |why| Err(Unhealthy::new(why)))
     }
 
     fn cluster_problem(&self, view: &Metadata) -> Option<String> {
-        Some(match view.map().map(|map| &view.groups[&map.lookup(b"").id()]) {
+        Some(match view.map() {
             _ if !self.is_registered(view) => STARTING.to_owned(),
             None => {
                 format!(
@@ -38,17 +41,17 @@ impl Shared {
                     view.replicas
                 )
             }
-            Some(first) if first.bootstrapper.is_some() && view.recoveries.ranges.is_empty() => {
-                "the first range is being created".to_owned()
+            Some(_) if !view.has_formed() => "the first range is being created".to_owned(),
+            _ if self.awaits_restore(view) => {
+                self.restore_problem("`await_restore` is set; restore a backup")
             }
-            _ if self.awaits_restore(view) => "`await_restore` is set; restore a backup".to_owned(),
             // The first range closes before the metadata records a restore.
             _ if view
                 .restore
                 .as_ref()
                 .map_or(self.is_closed.load(Ordering::Relaxed), |it| !it.is_finished) =>
             {
-                "a restore is not finished; repeat it if it has failed".to_owned()
+                self.restore_problem("a restore is not finished; repeat it if it has failed")
             }
             _ if view.recoveries.needs_survey => {
                 "the ranges that have lost their majority are being recovered".to_owned()
@@ -57,8 +60,26 @@ impl Shared {
         })
     }
 
+    fn restore_problem(&self, general: &str) -> String {
+        match &*lock(&self.restore_failure) {
+            Some(cause) => format!("the restore of this node's backup has failed, and is repeated: {cause}"),
+            None => general.to_owned(),
+        }
+    }
+
+    /// A replica that has panicked does not count, because one command would then make all nodes unhealthy.
+    fn unrepairable_replica(&self, view: &Metadata) -> Option<String> {
+        let mut lacking = self.without_vote(view).map(|(range, _)| range);
+        let range = lacking.find(|it| !view.has_majority(it) && self.panic_of(it.id()).is_none())?;
+        Some(without_majority(view, range))
+    }
+
+    fn panic_of(&self, range: PartitionId) -> Option<String> {
+        lock(&self.idle).values().find(|it| it.range == range)?.panic.clone()
+    }
+
     fn replica_problem(&self, view: &Metadata) -> Option<String> {
-        let panic = |range| lock(&self.idle).values().find(|it| it.range == range)?.panic.clone();
+        let panic = |range| self.panic_of(range);
         let recovered = view.recoveries.ranges.iter().find(
             |(_, recovery)| matches!(recovery.source, Some(Source::Copy { node, .. }) if node == self.id),
         );
@@ -85,9 +106,12 @@ impl Shared {
             let status = replica.node.status();
             replica.has_tried_migration |= status.availability == Availability::Ready
                 || status.application_version >= self.shard_type.version;
-            let has_majority =
-                || view.map().and_then(|map| map.get(*range)).is_some_and(|it| view.has_majority(it));
+            replica.note_progress(&status);
+            let partition = || view.map()?.get(*range);
+            let has_majority = || partition().is_some_and(|it| view.has_majority(it));
+            let is_listed = || partition().is_some_and(|it| it.replicas().contains(&self.id.into()));
             let is_faulty = status.has_failed_migration
+                || (!replica.has_loaded && is_listed() && has_majority())
                 || (!replica.has_tried_migration && has_majority())
                 || matches!(status.availability, Availability::Quarantined | Availability::DiskStalled);
             Some(format!("the replica of {range}: {}", is_faulty.then(|| replica.node.health().err())??))

@@ -9,7 +9,7 @@ use quorate_driver::handle::Publisher;
 use quorate_partition::{BoxError, Partition, PartitionId, PartitionMap, Step};
 use quorate_raft::error::{Misconfiguration, StartError};
 use quorate_raft::recovery::RecoveryError;
-use quorate_raft::status::{Availability, RoleKind, StopReason};
+use quorate_raft::status::{Availability, RoleKind, Status as RaftStatus, StopReason};
 use quorate_raft::storage::StorageError;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
@@ -37,6 +37,16 @@ pub(super) struct Replica {
     holds_version: bool,
     /// Whether it has been ready, which follows the trial, or needs none.
     pub(super) has_tried_migration: bool,
+    /// Whether it has been ready since it began to load its range's data. A later election or delay concerns the range, and not this node.
+    pub(super) has_loaded: bool,
+}
+
+impl Replica {
+    pub(super) fn note_progress(&mut self, status: &RaftStatus) {
+        let is_loading_snapshot = status.applied < status.snapshot.index;
+        self.has_loaded =
+            (self.has_loaded || status.availability == Availability::Ready) && !is_loading_snapshot;
+    }
 }
 
 /// A replica that does not run.
@@ -248,9 +258,19 @@ impl<'a> Keeper<'a> {
                 let group = group.id;
                 let stopped = node.forward_events(range, server.publisher.clone());
                 self.stops.spawn(async move { (range, group, stopped.await) });
+                // A split in place has given it its data.
+                let has_loaded = metadata.in_place.contains(&group);
                 lock(&server.replicas).insert(
                     range,
-                    Replica { id, group, node, version, holds_version, has_tried_migration: false },
+                    Replica {
+                        id,
+                        group,
+                        node,
+                        version,
+                        holds_version,
+                        has_tried_migration: false,
+                        has_loaded,
+                    },
                 );
                 lock(&server.idle).remove(&group);
             }
@@ -326,6 +346,7 @@ impl Shared {
             may_lead: status.voter
                 && status.availability == Availability::Ready
                 && !status.has_damaged_log
+                && !self.refuses_calls.load(Ordering::Relaxed)
                 && Instant::now() >= *lock(&self.reserved_until),
             is_quarantined: status.availability == Availability::Quarantined,
             ..ReplicaState::default()

@@ -85,12 +85,13 @@ pub(super) async fn measure(server: &Shared) -> Result<Infallible, BoxError> {
         let since = |group| waiting.get(&group).copied().unwrap_or_else(Instant::now);
         waiting = server.without_vote(&server.view()).map(|(_, group)| (group, since(group))).collect();
         let overdue = waiting.iter().filter(|(_, since)| since.elapsed() >= server.config.down_after);
-        let version = lock(&server.replicas).values().map(|it| it.node.status().application_version).max();
-        let replicas = Replicas {
-            without_vote: overdue.map(|(group, _)| *group).collect(),
-            version: version.unwrap_or(0),
-            voters,
-        };
+        let mut version = 0;
+        for replica in lock(&server.replicas).values_mut() {
+            let status = replica.node.status();
+            replica.note_progress(&status);
+            version = version.max(status.application_version);
+        }
+        let replicas = Replicas { without_vote: overdue.map(|(group, _)| *group).collect(), version, voters };
         *lock(&server.reports) =
             Reports { led: latest.values().map(|(_, report)| report.clone()).collect(), replicas };
     }

@@ -59,7 +59,17 @@ impl Stored for Metadata {
         Ok(match decode(bytes)? {
             MetadataCommand::Join { node, address, boot } => {
                 let zone = String::new();
-                Command::Join { node, address, zone, boot, replicas: REPLICAS, version: 0, is_new: false }
+                Command::Join {
+                    node,
+                    address,
+                    zone,
+                    boot,
+                    replicas: REPLICAS,
+                    version: 0,
+                    is_new: false,
+                    size: None,
+                    is_leaving: false,
+                }
             }
             MetadataCommand::Drain { node } => Command::Drain { node, is_closing: false },
             MetadataCommand::Remove { node } => Command::Remove { node },
@@ -179,7 +189,8 @@ mod tests {
                 Metadata::released_snapshot(&[&[0][..], &nodes, &groups, &numbers(&[10])].concat())
             ),
             "Ok(Metadata { catalog: None, replicas: 3, nodes: {2: Member { address: \"a\", zone: \"\", boot: 3, state: Draining, \
-             health: Up, version: 0, without_vote: {}, is_closing: false, silence: 0ns, is_new: false, voters: {} }}, \
+             health: Up, version: 0, without_vote: {}, is_closing: false, silence: 0ns, is_new: false, voters: {}, \
+             size: None, is_leaving: false, is_forgotten: false }}, \
              groups: {PartitionId(4): Group { id: 5, bootstrapper: Some(Process { node: 6, boot: 7 }), replicas: \
              {8: 9} }}, last_id: 10, version: 0, in_place: {}, \
              recoveries: Recoveries { metadata: None, skipped: [], needs_survey: false, ranges: {}, excused: {}, spares: {}, salvaged: {} }, restore: None })"

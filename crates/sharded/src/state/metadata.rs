@@ -1,6 +1,7 @@
 //! The state machine of the metadata group: the partition map, the nodes, and the Raft group of each range.
 
 pub(crate) mod recovery;
+pub(crate) mod sizing;
 mod votes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,7 +19,7 @@ use self::recovery::{Recoveries, Source};
 pub(crate) struct Metadata {
     /// `None` until `replicas` nodes have joined.
     pub(crate) catalog: Option<Catalog>,
-    /// The first node sets it.
+    /// The first node sets it, and [`Command::Resize`] changes it.
     pub(crate) replicas: usize,
     /// Each node that has ever joined, by ID.
     pub(crate) nodes: BTreeMap<u64, Member>,
@@ -43,6 +44,9 @@ pub(crate) struct Restore {
     /// The keys at which the backup's ranges start. The cluster splits there, and nowhere else.
     pub(crate) starts: BTreeSet<Bytes>,
     pub(crate) is_finished: bool,
+    /// The Raft instances of the metadata groups whose clients may follow this cluster. Release 0.1.4 drops it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) lineage: Vec<u64>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -68,6 +72,15 @@ pub(crate) struct Member {
     /// The voters of each group that it leads, although the listed nodes have no majority. The map can list a node that never got a vote.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) voters: BTreeMap<u64, BTreeSet<u64>>,
+    /// The `size` of its `Cluster`, if the number of replicas may follow that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) size: Option<usize>,
+    /// Whether it gives its replicas away before a planned stop. Unlike a drain, that ends with the process.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_leaving: bool,
+    /// Whether it was removed for its silence. It may return, and its record then shows that its replicas were this cluster's.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_forgotten: bool,
 }
 
 /// What the operator wants of a node, in the order in which the node passes through it.
@@ -117,12 +130,18 @@ pub(crate) enum Command {
         version: u32,
         #[serde(default)]
         is_new: bool,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        size: Option<usize>,
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_leaving: bool,
     },
     Observe {
         node: u64,
         health: Health,
         #[serde(default)]
         silence: Duration,
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_forgotten: bool,
     },
     /// Records what a node says of its replicas.
     Report {
@@ -145,6 +164,11 @@ pub(crate) enum Command {
     Recovery(recovery::Command),
     /// Begins a restore, adds to its starts, or finishes it.
     Restore(Restore),
+    /// Changes the number of replicas, if it is still `from`.
+    Resize {
+        from: usize,
+        to: usize,
+    },
 }
 
 /// The state of one node's replicas.
@@ -199,6 +223,9 @@ impl Member {
             silence,
             is_new,
             voters,
+            size: None,
+            is_leaving: false,
+            is_forgotten: false,
         }
     }
 
@@ -212,17 +239,22 @@ impl SerdeStateMachine for Metadata {
     type Command = Command;
     type Response = Result<(), Rejection>;
 
-    /// Once the group has version 1, no node runs release 0.1.2. Ranges then split in place, and can be restored and recovered.
-    const APPLICATION_VERSION: u32 = 1;
+    /// A managed server declares [`RESIZE_VERSION`] instead.
+    const APPLICATION_VERSION: u32 = RECOVERY_VERSION;
 
     fn required_version(command: &Command) -> u32 {
-        matches!(command, Command::Recovery(_) | Command::Restore(_)).into()
+        match command {
+            Command::Recovery(_) | Command::Restore(_) => RECOVERY_VERSION,
+            Command::Resize { .. } => RESIZE_VERSION,
+            _ => 0,
+        }
     }
 
     fn apply(&mut self, command: Command, context: &ApplyContext) -> Result<(), Rejection> {
         match command {
-            Command::Join { node, address, zone, boot, replicas, version, is_new } => {
-                let member = Member { zone, version, is_new, ..Member::new(address, boot, State::Active) };
+            Command::Join { node, address, zone, boot, replicas, version, is_new, size, is_leaving } => {
+                let active = Member::new(address, boot, State::Active);
+                let member = Member { zone, version, is_new, size, is_leaving, ..active };
                 self.join(node, member, replicas)?;
             }
             Command::Report { node, replicas } => {
@@ -231,9 +263,11 @@ impl SerdeStateMachine for Metadata {
                 member.voters = replicas.voters;
                 self.version = self.version.max(replicas.version);
             }
-            Command::Observe { node, health, silence } => {
+            Command::Observe { node, health, silence, is_forgotten } => {
                 self.observe(node, health)?;
-                self.member(node)?.silence = silence;
+                let member = self.member(node)?;
+                member.silence = silence;
+                member.is_forgotten = is_forgotten;
             }
             Command::Drain { node, is_closing } => {
                 self.drain(node)?;
@@ -256,6 +290,8 @@ impl SerdeStateMachine for Metadata {
             }
             Command::Recovery(command) => self.recover(command)?,
             Command::Restore(restore) => self.record_restore(restore)?,
+            Command::Resize { from, to } if from == self.replicas => self.replicas = to,
+            Command::Resize { .. } => return Err(Rejection::Stale),
         }
         if context.application_version() >= 1 {
             self.randomize_ids();
@@ -301,8 +337,26 @@ impl Metadata {
 
     /// The address of each node that has not been removed, and whether it answers.
     pub(crate) fn directory(&self) -> BTreeMap<u64, (String, bool)> {
-        let present = self.nodes.iter().filter(|(_, member)| member.state != State::Removed);
+        let present =
+            self.nodes.iter().filter(|(node, it)| it.state != State::Removed && !self.is_forgotten(**node));
         present.map(|(node, member)| (*node, (member.address.clone(), self.answers(*node)))).collect()
+    }
+
+    /// Whether the node was removed for its silence, and has not returned.
+    pub(crate) fn is_forgotten(&self, node: u64) -> bool {
+        self.nodes.get(&node).is_some_and(|member| member.is_forgotten && member.state == State::Active)
+            && self.replicas_on(node) == 0
+    }
+
+    /// Whether the first range has been ready to hold keys.
+    pub(crate) fn has_formed(&self) -> bool {
+        let Some(map) = self.map() else { return false };
+        self.groups[&map.lookup(b"").id()].bootstrapper.is_none() || !self.recoveries.ranges.is_empty()
+    }
+
+    /// Whether the number of replicas is set for this node. A lone node may still correct it.
+    pub(crate) fn is_formed_beside(&self, node: u64) -> bool {
+        self.catalog.is_some() || self.nodes.keys().any(|other| *other != node)
     }
 
     pub(crate) fn replicas_on(&self, node: u64) -> usize {
@@ -358,10 +412,7 @@ impl Metadata {
         if member.state == State::Removed {
             return Err(Rejection::Removed(node));
         }
-        // A lone node may still correct the number.
-        if replicas != self.replicas
-            && (self.catalog.is_some() || self.nodes.keys().any(|other| *other != node))
-        {
+        if replicas != self.replicas && self.is_formed_beside(node) {
             return Err(Rejection::OtherReplicas { ours: replicas, theirs: self.replicas });
         }
         self.replicas = replicas;
@@ -457,6 +508,11 @@ impl Metadata {
         self.last_id
     }
 }
+
+/// Once the group has this version, no node runs release 0.1.2. Ranges then split in place, and can be restored and recovered.
+pub(crate) const RECOVERY_VERSION: u32 = 1;
+/// Once the group has this version, no node runs release 0.1.4. The number of replicas can then change.
+pub(crate) const RESIZE_VERSION: u32 = 2;
 
 /// The nodes for which `holds` is true, if they are a majority.
 fn majority(nodes: impl Iterator<Item = u64> + Clone, holds: impl Fn(u64) -> bool) -> Option<Vec<u64>> {

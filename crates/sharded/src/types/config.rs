@@ -29,7 +29,7 @@ pub struct Config {
     /// idle ranges sleep also without `raft.sleep_after`.
     pub raft: quorate_raft::Config,
     /// The number of replicas of each range, 1 to 15. The cluster serves once it has this many nodes, and the number cannot
-    /// change. Default 3.
+    /// change. Default 3. In a `quorate::Cluster`, it follows `size` unless you set it.
     #[cfg_attr(feature = "serde", serde(default = "replicas"))]
     pub replicas: usize,
     /// How long a node may be silent before it counts as down and gets no more replicas. At least `interval`. Default 5 s.
@@ -90,6 +90,20 @@ pub struct Config {
     /// runtime's thread. Default `None`.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub simulation_seed: Option<u64>,
+    /// For `quorate` only.
+    #[doc(hidden)]
+    #[cfg_attr(feature = "serde", serde(skip))]
+    pub managed: Option<Managed>,
+}
+
+/// How a `quorate::Cluster` runs a server. With either value, a spare takes the place of a silent node as it takes a vote.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Managed {
+    /// [`Config::replicas`] is only the number for a new cluster. The number then follows the seed's size.
+    FollowsSize,
+    /// The user has set the number of replicas.
+    FixedReplicas,
 }
 
 impl Config {
@@ -110,7 +124,23 @@ impl Config {
             await_restore: false,
             first_group: first_group(),
             simulation_seed: None,
+            managed: None,
         }
+    }
+
+    pub(crate) fn size(&self) -> usize {
+        self.raft.seed.as_ref().map_or(self.replicas, |seed| seed.size)
+    }
+
+    /// The size, if the number of replicas follows it.
+    pub(crate) fn followed_size(&self) -> Option<usize> {
+        (self.managed == Some(Managed::FollowsSize)).then(|| self.size())
+    }
+
+    /// How long a node may be silent before a spare takes its place, which is the time for its vote. A plain server has no such time.
+    pub(crate) fn replace_after(&self) -> Option<Duration> {
+        self.managed?;
+        Some(self.of_metadata().seed?.autopilot?.stable_after)
     }
 
     /// The part of a key that decides its side of a split.
@@ -125,6 +155,8 @@ impl Config {
     pub(crate) fn of_metadata(&self) -> quorate_raft::Config {
         let mut config = self.of_group(0);
         config.sleep_after = None;
+        // The coordinator commits version 2 only for a resize, so that other clusters can go back to release 0.1.4.
+        config.manual_version_commit |= self.managed.is_some();
         if let Some(seed) = &mut config.seed {
             let defaults = Autopilot::default().with_voters(seed.size.max(5));
             let stable_after = defaults.stable_after.max(seed.interval.saturating_mul(3));

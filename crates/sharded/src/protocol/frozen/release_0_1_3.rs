@@ -120,6 +120,9 @@ fn metadata_is_frozen() {
         silence: Duration::new(7, 8),
         is_new: true,
         voters: [(9, [10].into())].into(),
+        size: None,
+        is_leaving: false,
+        is_forgotten: false,
     };
     let draining =
         Member { state: State::Draining, health: Health::Down, voters: [].into(), ..active.clone() };
@@ -239,7 +242,7 @@ fn page() -> Page {
 }
 
 fn restore() -> Restore {
-    Restore { backup: 2, starts: [Bytes::from("s")].into(), is_finished: true }
+    Restore { backup: 2, starts: [Bytes::from("s")].into(), is_finished: true, lineage: Vec::new() }
 }
 
 const RANGE: PartitionId = PartitionId::new(1);

@@ -75,7 +75,12 @@ impl Monitor {
         let config = &server.config;
         // The time under earlier coordinators counts, but the node gets `down_after` to answer this one.
         let mut silence = server.view().nodes[&node].silence.min(config.dead_after - config.down_after);
+        let replace_after = config.replace_after();
         while server.view().nodes[&node].state != State::Removed {
+            if is_absent(server, node).await {
+                sleep(config.interval).await;
+                continue;
+            }
             let start = Instant::now();
             let reports = server.peers.call::<Reports>(node.into(), &Request::Report).await;
             // A pause of this process must not count against the node.
@@ -87,6 +92,14 @@ impl Monitor {
                 silence if silence >= config.dead_after => Health::Dead,
                 // A restore's splits would wait for it, and the backup has all that it holds.
                 silence if silence >= config.down_after && server.view().running_restore().is_some() => {
+                    Health::Dead
+                }
+                // A node that was up has `down_after` to answer, however short the autopilot's time is.
+                silence
+                    if recorded == Health::Down
+                        && replace_after.is_some_and(|time| silence >= time)
+                        && server.view().has_spare(config.size()) =>
+                {
                     Health::Dead
                 }
                 silence if silence >= config.down_after => recorded.max(Health::Down),
@@ -105,9 +118,15 @@ impl Monitor {
                 // The next poll repeats it.
                 let _ = server.propose(Command::Report { node, replicas }).await;
             }
-            let has_lasted = silence >= view.nodes[&node].silence.saturating_add(config.down_after);
-            if health != recorded || (health == Health::Down && has_lasted) {
-                let result = server.propose(Command::Observe { node, health, silence }).await;
+            let member = &view.nodes[&node];
+            // The next coordinator counts on from the recorded time.
+            let is_counting = health == Health::Down
+                || (health == Health::Dead && config.managed.is_some() && member.silence < config.dead_after);
+            let has_lasted = silence >= member.silence.saturating_add(config.down_after);
+            let is_forgotten = health == Health::Dead
+                && (member.is_forgotten || (silence >= config.dead_after && forget(server, node).await));
+            if health != recorded || (is_counting && has_lasted) || is_forgotten != member.is_forgotten {
+                let result = server.propose(Command::Observe { node, health, silence, is_forgotten }).await;
                 tracing::info!(
                     node,
                     ?health,
@@ -120,4 +139,17 @@ impl Monitor {
         }
         lock(&self.reports).remove(&node);
     }
+}
+
+/// Removes a dead node from the metadata group, if the cluster no longer needs it. Returns whether the node is out.
+async fn forget(server: &Shared, node: u64) -> bool {
+    let view = server.view();
+    let is_surplus = view.replicas_on(node) == 0 && view.answering(Some(node)) >= server.config.size();
+    server.config.managed.is_some() && is_surplus && server.remove_from_metadata_group(node).await.is_ok()
+}
+
+/// Whether a forgotten node has yet to return. The autopilot adds it to the metadata group when it does.
+async fn is_absent(server: &Shared, node: u64) -> bool {
+    server.view().is_forgotten(node)
+        && server.metadata.local_members().await.is_ok_and(|members| members.get(node).is_none())
 }

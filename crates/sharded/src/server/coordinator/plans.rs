@@ -93,6 +93,7 @@ pub(super) fn failed_target(metadata: &Metadata, avoided: &BTreeSet<u64>) -> Opt
         metadata.answers(*node)
             && metadata.stays(*node)
             && !metadata.is_outdated(*node)
+            && !metadata.is_leaving(*node)
             && !avoided.contains(node)
     };
     metadata.steps().find_map(|step| {
@@ -130,6 +131,9 @@ fn middle<'a>(starts: &'a BTreeSet<Bytes>, partition: &Partition) -> Option<&'a 
 fn nodes(metadata: &Metadata, avoided: &BTreeSet<u64>) -> impl Iterator<Item = planner::Node> {
     Status::of(metadata).nodes.into_iter().map(|node| {
         planner::Node::new(node.id).zone(node.zone).state(match node.state {
+            NodeState::Up | NodeState::Outdated if metadata.is_leaving(node.id.get()) => {
+                planner::NodeState::Draining
+            }
             NodeState::Up if avoided.contains(&node.id.get()) => planner::NodeState::Cordoned,
             NodeState::Up => planner::NodeState::Up,
             NodeState::Outdated => planner::NodeState::Cordoned,

@@ -1,0 +1,230 @@
+//! The steps of the life cycle that `quorate::Cluster` asks of a server.
+
+use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use quorate_core::NodeId;
+use quorate_partition::BoxError;
+use quorate_raft::members::{Change, MemberRole, Members};
+use quorate_raft::status::Availability;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{Server, Shared};
+use crate::client::backup_file::{Reader, file_error};
+use crate::protocol::Request;
+use crate::state::metadata::sizing::FAULT_TOLERANT_VOTERS_MIN;
+use crate::state::metadata::{Metadata, State};
+use crate::types::blocking::{blocking, lock};
+use crate::{Error, Shard};
+
+/// For `quorate` only. The calls of a [`Server`] with [`Config::managed`](crate::Config::managed). It does not keep the server running.
+#[derive(Clone, Debug)]
+pub struct ManagedServer(Weak<Shared>);
+
+impl<S: Shard> Server<S> {
+    /// For `quorate` only.
+    #[doc(hidden)]
+    pub fn managed(&self) -> ManagedServer {
+        ManagedServer(self.shared.clone())
+    }
+}
+
+// The futures are boxed, so that they are compiled here.
+impl ManagedServer {
+    /// Whether the service has formed, so that it can hold keys.
+    pub fn has_formed(&self) -> bool {
+        self.0.upgrade().is_some_and(|server| server.view().has_formed())
+    }
+
+    /// The members of the metadata group, as this node knows them.
+    pub fn members(&self) -> BoxFuture<'_, Result<Vec<NodeId>, BoxError>> {
+        Box::pin(async {
+            let members = self.server()?.metadata.local_members().await?;
+            Ok(members.nodes.iter().map(|member| member.id).collect())
+        })
+    }
+
+    /// The nodes whose `size` differs from this node's, each with its value. A node with a fixed number of replicas records none.
+    pub fn other_sizes(&self) -> Vec<(NodeId, usize)> {
+        let Some(server) = self.0.upgrade() else { return Vec::new() };
+        let view = server.view();
+        let others = view.nodes.iter().filter(|(node, _)| **node != server.id && view.answers(**node));
+        let sizes = others.filter_map(|(node, member)| Some((NodeId::new(*node), member.size?)));
+        sizes.filter(|(_, size)| *size != server.config.size()).collect()
+    }
+
+    /// Whether the other nodes could serve without this node, at the latest after a [hand-over](Self::hand_over).
+    pub fn can_outlast_stop(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async {
+            let Ok(server) = self.server() else { return false };
+            let view = server.view();
+            if server.may_hand_over(&view) {
+                return true;
+            }
+            let Ok(members) = server.metadata.local_members().await else { return false };
+            let has_needed_vote = server.has_needed_vote(&members) && best_spare(&members).is_none();
+            !has_needed_vote && !server.has_needed_replica(&view)
+        })
+    }
+
+    /// Gives away each replica and vote that its group cannot do without, if there are more nodes than `size`. It returns
+    /// before the replicas have moved. The node gets its share back after a restart, or when the calls end.
+    pub fn hand_over(&self) -> BoxFuture<'_, Result<(), BoxError>> {
+        Box::pin(async {
+            let server = self.server()?;
+            let view = server.view();
+            if !server.may_hand_over(&view) {
+                return Ok(());
+            }
+            if server.is_leaving() || server.has_needed_replica(&view) {
+                *lock(&server.leaving_until) = Instant::now() + LEAVING_TIME;
+                server.update_record().await?;
+            }
+            timeout(server.config.call_timeout, server.hand_over_vote()).await?
+        })
+    }
+
+    /// Turns further calls of other processes away as not done, and waits until the accepted calls are answered.
+    pub fn drain_calls(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            let Ok(server) = self.server() else { return };
+            server.refuses_calls.store(true, Ordering::SeqCst);
+            drop(server.accepted_calls.write().await);
+        })
+    }
+
+    /// Removes a stopped node, and returns once each range has all its replicas without that node.
+    pub fn remove_member(&self, node: NodeId) -> BoxFuture<'_, Result<(), BoxError>> {
+        Box::pin(async move {
+            let server = self.server()?;
+            let metadata = server.metadata.read(|metadata| Metadata::clone(metadata)).await?;
+            let state = metadata.nodes.get(&node.get()).map(|member| member.state);
+            // A drain cannot be undone, so a wrong ID must not begin one.
+            let is_running = async || server.peers.call::<bool>(node, &Request::IsReserving).await.is_ok();
+            if state == Some(State::Active) && is_running().await {
+                return Err(format!("node {node} is running; stop it first").into());
+            }
+            if state.is_some() {
+                // The client must not keep a stopped server's log open.
+                let client = server.client.clone();
+                drop(server);
+                return Ok(client.drain(node).await?);
+            }
+            // The node has stopped before it could register.
+            server.remove_from_metadata_group(node.get()).await
+        })
+    }
+
+    /// Restores a backup, or resumes that. It repeats each failure, which the server's health names meanwhile.
+    ///
+    /// It fails only if the server stops, or if the cluster has been restored from another backup.
+    pub fn restore(&self, path: PathBuf) -> BoxFuture<'_, Result<(), BoxError>> {
+        Box::pin(async move {
+            let mut view = self.server()?.view.subscribe();
+            view.wait_for(|view| view.has_formed()).await?;
+            loop {
+                let client = self.server()?.client.clone();
+                let error = match client.restore_from(&path).await {
+                    Ok(()) => return Ok(()),
+                    Err(error) => error,
+                };
+                let restore = view.borrow().restore.clone();
+                if let Some(finished) = restore.filter(|restore| restore.is_finished) {
+                    let is_same = finished.backup == backup_id(&path).await?;
+                    return if is_same { Ok(()) } else { Err(error.into()) };
+                }
+                tracing::warn!(%error, "cannot restore the backup yet");
+                *lock(&self.server()?.restore_failure) = Some(error.cause());
+                sleep(RESTORE_PAUSE).await;
+            }
+        })
+    }
+
+    /// Fails if Raft has found the state of one of this node's replicas to be corrupt, or to differ from the other replicas.
+    pub fn check_replicas(&self) -> Result<(), BoxError> {
+        let server = self.server()?;
+        let replicas = lock(&server.replicas);
+        let ranges = replicas.iter().map(|(range, it)| (range.to_string(), it.node.status()));
+        for (name, status) in ranges.chain([("the metadata".to_owned(), server.metadata.status())]) {
+            if status.has_damaged_log || status.availability == Availability::Quarantined {
+                return Err(format!("the replica of {name} is corrupt or has diverged").into());
+            }
+            if status.is_disputed {
+                let remedy = "run `quorate-admin sharded keep-replica`";
+                return Err(format!("the replicas of {name} differ; {remedy}").into());
+            }
+        }
+        Ok(())
+    }
+
+    fn server(&self) -> Result<Arc<Shared>, BoxError> {
+        Ok(self.0.upgrade().ok_or("the server has stopped")?)
+    }
+}
+
+impl Shared {
+    pub(super) fn is_leaving(&self) -> bool {
+        Instant::now() < *lock(&self.leaving_until)
+    }
+
+    pub(super) async fn remove_from_metadata_group(&self, node: u64) -> Result<(), BoxError> {
+        if self.metadata.members().await?.get(node).is_some() {
+            self.metadata.change_members(Change::new().remove(node)).await?;
+        }
+        Ok(())
+    }
+
+    fn may_hand_over(&self, view: &Metadata) -> bool {
+        let others = view.answering(Some(self.id));
+        let may_lower = view.remaining(None).all(|member| member.size.is_some());
+        others >= self.config.size() && (others >= view.replicas || may_lower)
+    }
+
+    /// Whether this node has a replica of a range that will not get enough replicas to survive a stop.
+    fn has_needed_replica(&self, view: &Metadata) -> bool {
+        view.due_replicas(None) < FAULT_TOLERANT_VOTERS_MIN && view.replicas_on(self.id) > 0
+    }
+
+    fn has_needed_vote(&self, members: &Members) -> bool {
+        members.voters().any(|voter| voter.get() == self.id)
+            && members.voters().count() < FAULT_TOLERANT_VOTERS_MIN
+    }
+
+    /// Gives this node's vote in the metadata group to a learner, or leaves the other voter alone.
+    async fn hand_over_vote(&self) -> Result<(), BoxError> {
+        let members = self.metadata.members().await?;
+        if !self.has_needed_vote(&members) {
+            return Ok(());
+        }
+        let mut change = Change::new().add_learner(self.id, "").if_version(members.version);
+        if let Some(spare) = best_spare(&members) {
+            change = change.add_voter(spare, "");
+        } else if members.voters().count() == 1 {
+            return Err("no learner of the metadata group answers".into());
+        }
+        self.metadata.change_members(change).await?;
+        tracing::info!("gave this node's vote in the metadata group away, before a stop");
+        Ok(())
+    }
+}
+
+/// The most current of the learners that answer.
+fn best_spare(members: &Members) -> Option<NodeId> {
+    let learners = members.nodes.iter().filter(|it| it.role == MemberRole::Learner && !it.changing);
+    let (_, spare) = learners.filter_map(|learner| Some((learner.lag?, learner.id))).min()?;
+    Some(spare)
+}
+
+async fn backup_id(path: &Path) -> Result<u64, Error> {
+    let source = path.to_owned();
+    let reader = blocking(false, move || Reader::open(&source)).await;
+    Ok(reader.map_err(|error| file_error(path, error))?.id)
+}
+
+/// How long a node gives its replicas away after a call of `hand_over`. It outlasts the stop check between two calls.
+const LEAVING_TIME: Duration = Duration::from_secs(60);
+/// Each attempt reads the whole file.
+const RESTORE_PAUSE: Duration = Duration::from_secs(2);
