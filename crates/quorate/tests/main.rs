@@ -11,5 +11,6 @@ mod procedures;
 mod routes;
 mod services;
 mod settings;
+mod sharded;
 #[cfg(unix)]
 mod signals;

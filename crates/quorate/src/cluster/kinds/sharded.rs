@@ -7,18 +7,22 @@ use std::time::Duration;
 use async_trait::async_trait;
 use quorate_core::NodeId;
 use quorate_driver::handle::{Stop, Unhealthy, UnsafeToStop};
+use quorate_sharded::internal::{Managed, ManagedServer};
 use quorate_sharded::{Server, Shard};
+use tokio::task::JoinSet;
 
 use super::raft::require_strict;
 use crate::cluster::admission::Admitted;
 use crate::cluster::error::BoxError;
 use crate::cluster::kind::{Kind, Layout};
+use crate::cluster::node::blocking;
+use crate::cluster::restore::StagedBackup;
 use crate::cluster::service::{History, Service};
-use crate::cluster::{Cluster, Error, Handle, Replicated};
+use crate::cluster::{Cluster, Disagreement, Error, Handle, Replicated};
 
 impl Cluster {
     /// Starts the node's sharded service, whose schema must be exact or strict. Each range has three replicas, or `size` if that is less.
-    /// That number cannot change.
+    /// That number rises with `size`, and falls when nodes leave a cluster with a lower `size`.
     ///
     /// # Errors
     ///
@@ -31,7 +35,10 @@ impl Cluster {
         self.sharded_with(name, |_| {}).await
     }
 
-    /// Like [`sharded`](Self::sharded), after `change` has changed its settings, such as `colocation` or `replicas`.
+    /// Like [`sharded`](Self::sharded), after `change` has changed its settings, such as `colocation`.
+    ///
+    /// If `change` sets `replicas`, to any value, the ranges keep that number whatever `size` is. The field is `usize::MAX`
+    /// until then.
     ///
     /// # Errors
     ///
@@ -56,15 +63,22 @@ impl Cluster {
         }
         config.call_timeout = config.call_timeout.max(config.raft.election_timeout_max.saturating_mul(5));
         config.down_after = config.down_after.max(config.call_timeout);
-        config.replicas = self.config.size.min(3);
+        config.replicas = REPLICAS_UNSET;
         config.remote_admin = true;
         config.await_restore = self.config.await_restore;
         change(&mut config);
+        if config.replicas == REPLICAS_UNSET {
+            config.replicas = self.config.size.min(3);
+            config.managed = Some(Managed::FollowsSize);
+        } else {
+            config.managed = Some(Managed::FixedReplicas);
+        }
         let resources = self.resources().await?;
         let layout = Layout { kind: Kind::SHARDED, group: Some(config.first_group) };
         let stored =
             resources.directory.groups_with_data().into_iter().filter(|group| layout.owns(*group)).count();
-        let Admitted { slot, may_bootstrap, .. } = self.admit(&resources, name, layout, stored > 0).await?;
+        let Admitted { slot, may_bootstrap, backup } =
+            self.admit(&resources, name, layout, stored > 0).await?;
         if let Some(seed) = &mut config.raft.seed {
             // A sharded service is restored while it runs, so it must form first.
             seed.may_bootstrap = (seed.may_bootstrap && may_bootstrap) || config.await_restore;
@@ -77,20 +91,28 @@ impl Cluster {
         .await;
         let server = server.map_err(|error| slot.failed(error))?;
         let client = server.client();
-        slot.fill(Arc::new(Sharded { server, had_ranges: stored > 1 })).await?;
+        let managed = server.managed();
+        let restore = JoinSet::from_iter(backup.map(|backup| restore(managed.clone(), backup)));
+        let size = self.config.size;
+        slot.fill(Arc::new(Sharded { server, managed, size, had_ranges: stored > 1, _restore: restore }))
+            .await?;
         Ok(client)
     }
 }
 
 struct Sharded<S: Shard> {
     server: Server<S>,
+    managed: ManagedServer,
+    size: usize,
+    /// Whether the log had a range's replica at the start.
     had_ranges: bool,
+    _restore: JoinSet<()>,
 }
 
 #[async_trait]
 impl<S: Shard> Service for Sharded<S> {
     fn has_data(&self) -> bool {
-        self.had_ranges || !Handle::status(&self.server).ranges.is_empty()
+        self.had_ranges || self.managed.has_formed()
     }
 
     fn health(&self) -> Result<(), Unhealthy> {
@@ -98,27 +120,43 @@ impl<S: Shard> Service for Sharded<S> {
     }
 
     async fn members(&self) -> Result<Vec<NodeId>, BoxError> {
-        Err(UNSUPPORTED.into())
+        self.managed.members().await
+    }
+
+    fn disagreements(&self) -> Vec<Disagreement> {
+        let disagreement = |(node, theirs): (NodeId, usize)| Disagreement {
+            setting: "size",
+            node,
+            theirs: theirs.to_string(),
+            ours: self.size.to_string(),
+        };
+        self.managed.other_sizes().into_iter().map(disagreement).collect()
     }
 
     async fn can_outlast_stop(&self) -> bool {
-        false
+        self.managed.can_outlast_stop().await
     }
 
-    async fn hand_over(&self) {}
+    async fn hand_over(&self) {
+        if let Err(error) = self.managed.hand_over().await {
+            tracing::warn!(%error, "cannot give this node's part of the sharded service away yet");
+        }
+    }
 
     async fn reserve_stop(&self, time: Duration) -> Result<(), UnsafeToStop> {
         self.server.reserve_stop(time).await
     }
 
-    async fn drain(&self) {}
+    async fn drain(&self) {
+        self.managed.drain_calls().await;
+    }
 
     async fn shutdown(&self) -> Stop {
         Handle::shutdown(&self.server).await
     }
 
-    async fn remove_member(&self, _: NodeId) -> Result<(), BoxError> {
-        Err(UNSUPPORTED.into())
+    async fn remove_member(&self, node: NodeId) -> Result<(), BoxError> {
+        self.managed.remove_member(node).await
     }
 
     async fn back_up(&self, file: &Path, _: History) -> Result<(), BoxError> {
@@ -126,9 +164,26 @@ impl<S: Shard> Service for Sharded<S> {
     }
 
     async fn verify(&self) -> Result<(), BoxError> {
-        // All its data is in the node's log.
-        Ok(())
+        // All its files are the node's log.
+        self.managed.check_replicas()
     }
 }
 
-const UNSUPPORTED: &str = "this kind of service does not support the call";
+/// Runs beside the server, because a restore needs the other nodes. The next start resumes one that has not finished.
+async fn restore(server: ManagedServer, backup: StagedBackup) {
+    let path = backup.path().to_owned();
+    let steps = async {
+        server.restore(path.clone()).await?;
+        blocking(move || backup.finish()).await??;
+        Ok::<_, BoxError>(())
+    };
+    match steps.await {
+        Ok(()) => tracing::info!(path = %path.display(), "restored the sharded service"),
+        Err(error) => {
+            tracing::warn!(path = %path.display(), %error, "the restore of this backup has not finished")
+        }
+    }
+}
+
+/// No server accepts this number, so a user who sets any valid number is told apart.
+const REPLICAS_UNSET: usize = usize::MAX;
