@@ -117,10 +117,10 @@ pub use quorate_driver::Handle;
 pub use quorate_storage as storage;
 pub use quorate_storage::{KeyspaceId, MemoryStorage};
 #[cfg(feature = "driver")]
-#[doc(hidden)]
-pub use store::QUORUM_PROTOCOL;
-#[cfg(feature = "driver")]
 pub use store::{Builder, Store};
+#[cfg(feature = "driver")]
+#[doc(hidden)]
+pub use store::{KeyspaceConflict, QUORUM_PROTOCOL};
 #[doc(hidden)]
 pub use view::Member;
 #[doc(inline)]

@@ -6,13 +6,17 @@
 //! | Module | Task |
 //! |---|---|
 //! | [`recovery`] | builds the node from its stored metadata |
+//! | [`catalog`], `export` | name the stored keyspaces, and read them for a backup of the whole store |
 //! | [`dispatch`] | passes each message and storage result to its component |
 //! | [`reconfigure`] | restarts components when the view or the roster changes |
 //! | [`control`] | handles the operator's inputs and the messages of membership changes |
 //! | `fitness`, `redundancy` | tell whether the node is healthy, and whether it may stop |
 
+pub(crate) mod catalog;
 mod control;
 mod dispatch;
+#[cfg(all(feature = "backup", feature = "scan"))]
+pub(crate) mod export;
 #[cfg(feature = "driver")]
 pub(crate) mod fitness;
 #[cfg(feature = "procedures")]
@@ -153,6 +157,13 @@ impl Node {
                 .collect(),
             #[cfg(feature = "procedures")]
             procedures: self.procedures.progress(),
+            #[cfg(feature = "procedures")]
+            irreplaceable: self
+                .procedures
+                .autopilot
+                .iter()
+                .flat_map(|it| it.irreplaceable(&self.cx))
+                .collect(),
             ..self.cx.counts.clone()
         }
     }
@@ -270,6 +281,12 @@ impl Node {
     /// Whether to write self-describing values, once that is known.
     pub(crate) fn writes_self_describing(&self) -> Option<bool> {
         self.peers.writes_self_describing(&self.cx)
+    }
+
+    /// Takes no further write that depends on this replica alone, and returns whether it has answered the earlier ones.
+    pub(crate) fn drain(&mut self, now: Time) -> bool {
+        self.cx.now = self.cx.now.max(now);
+        self.replica.drain.poll(&self.cx)
     }
 
     /// Announces and stores the marks without delay, because the node is about to stop.

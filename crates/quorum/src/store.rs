@@ -21,9 +21,15 @@ mod procedures;
 
 #[cfg(feature = "backup")]
 mod backup;
+mod drain;
+#[cfg(all(feature = "backup", feature = "scan"))]
+pub(crate) mod export;
 mod members;
+#[cfg(feature = "backup")]
+mod verify;
 
 mod commands;
+mod conflicts;
 mod detector;
 mod disk;
 #[cfg(feature = "procedures")]
@@ -56,6 +62,7 @@ use quorate_storage::internal::keyspace_names;
 use tokio::sync::{oneshot, watch};
 
 use self::commands::Command;
+pub use self::conflicts::KeyspaceConflict;
 use self::detector::Detector;
 use self::host::{Request, StoreHost};
 #[cfg(feature = "consensus")]
@@ -97,6 +104,7 @@ pub struct Store(pub(crate) Arc<Shared>);
 pub(crate) struct Shared {
     pub(crate) node: NodeId,
     pub(crate) driver: Driver<StoreHost>,
+    pub(crate) gate: drain::Gate,
     pub(crate) observer: Observer<Status, Event>,
     pub(crate) stop_checks: Mailbox,
     /// Why the node may not serve.
@@ -132,6 +140,10 @@ impl Store {
     }
 
     fn unhealthy(&self, reason: &'static str) -> Unhealthy {
+        #[cfg(feature = "procedures")]
+        if let Some(remedy) = self.remedy_for_lost_members(reason) {
+            return Unhealthy::new(format!("{reason}; {remedy}"));
+        }
         let drift = match reason {
             CLOCK_AHEAD => self.0.progress.borrow().clock_ahead,
             CLOCK_BEHIND => self.0.progress.borrow().clock_behind,
@@ -201,7 +213,7 @@ pub enum StoreError {
     /// The node returned an error.
     #[error(transparent)]
     Failed(#[from] Error),
-    /// The node had already stopped. The operation was not started.
+    /// The node had already stopped, or is [draining](Store::drain). The operation was not started.
     #[error("request not started: the node is not running; restart it or use another node")]
     NotRunning,
     /// The node stopped during the operation. The outcome is unknown.

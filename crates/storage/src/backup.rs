@@ -7,6 +7,7 @@
 mod file;
 mod info;
 pub(crate) mod source;
+pub(crate) mod whole;
 
 use std::fs::File;
 use std::io::{self, BufReader, Seek};
@@ -50,6 +51,9 @@ pub enum BackupError {
     /// The node stopped.
     #[error("no backup was made: the node is not running")]
     NotRunning,
+    /// A backup of a whole store could not read some keys from a quorum. The text gives the cause.
+    #[error("no backup was made: {0}")]
+    Unavailable(String),
 }
 
 impl BackupError {
@@ -66,6 +70,8 @@ impl BackupError {
 quorate_core::impl_has_outcome!(BackupError);
 
 /// Restores a backup file into empty storage, for the node that made the backup. Blocks on I/O.
+///
+/// A backup of a [whole leaderless store](BackupInfo::is_whole_store) is for any one node, which starts as the only member.
 ///
 /// The file comes from `backup` on a `Store`, `Replica` or `Site`.
 /// Those methods describe how the restored node rejoins. Use

@@ -23,6 +23,8 @@ pub use quorate_core::serde_config as core_serde_config;
 
 #[cfg(feature = "backup")]
 pub use crate::backup::source::{HintSource, Source};
+#[cfg(feature = "backup")]
+pub use crate::backup::whole::{WholeEncoder, WholeFile};
 
 /// Creates private files with durable names.
 #[cfg(feature = "backup")]

@@ -1,4 +1,4 @@
-//! Downloads the members' backups into one directory.
+//! Downloads the members' backups into one directory, or the whole store into one file.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -9,10 +9,11 @@ use std::sync::Arc;
 use futures_util::stream::{self, StreamExt};
 use quorate_core::NodeId;
 use quorate_storage::backup::BackupInfo;
+use quorate_storage::internal::WholeFile;
 use quorate_storage::internal::file::{private, sync_name};
 
 use super::client::Contact;
-use super::wire::Failure;
+use super::wire::{Failure, Request};
 use super::{AdminError, BackupFile};
 
 /// A file that is being downloaded. It is deleted unless it has been renamed.
@@ -73,13 +74,12 @@ async fn download(
 ) -> Result<(BackupFile, BackupInfo), AdminError> {
     let path = directory.join(format!("node-{node}.backup"));
     let failed = |source| AdminError::File { path: path.clone(), source };
-    let id =
-        getrandom::u64().map_err(|error| Failure::not_done(format_args!("no random number: {error}")))?;
+    let download = new_download_id()?;
     let partial_path = path.with_extension("partial");
     let partial = Arc::new(blocking(move || Partial::create(partial_path)).await.map_err(failed)?);
     let mut bytes = 0;
     for number in 0.. {
-        let part = contact.backup_part(node, id, number).await?;
+        let part = contact.backup_part(node, Request::BackupPart { download, part: number }).await?;
         if part.is_empty() {
             break;
         }
@@ -90,6 +90,26 @@ async fn download(
     let target = path.clone();
     let info = blocking(move || partial.finish(&target)).await.map_err(failed)?;
     Ok((BackupFile { node, path, bytes }, info))
+}
+
+pub(super) async fn download_whole_store(
+    contact: &Contact<'_>,
+    path: &Path,
+) -> Result<BackupInfo, AdminError> {
+    let download = new_download_id()?;
+    let mut file = WholeFile::create(path).await.map_err(Failure::not_done)?;
+    for part in 0.. {
+        let bytes = contact.backup_part(contact.node, Request::WholeBackupPart { download, part }).await?;
+        if bytes.is_empty() {
+            break;
+        }
+        file.append(bytes).await.map_err(Failure::not_done)?;
+    }
+    Ok(file.finish().await.map_err(Failure::not_done)?)
+}
+
+fn new_download_id() -> Result<u64, Failure> {
+    getrandom::u64().map_err(|error| Failure::not_done(format_args!("no random number: {error}")))
 }
 
 impl Partial {

@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use quorate_core::{NodeId, Outcome};
+use quorate_storage::backup::BackupInfo;
 use quorate_transport::{AddressError, Message, ProtocolId, Transport};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -32,7 +33,7 @@ pub struct Admin {
 /// The node through which one call reaches the store.
 pub(super) struct Contact<'a> {
     admin: &'a Admin,
-    node: NodeId,
+    pub(super) node: NodeId,
     pub(super) report: Report,
 }
 
@@ -102,6 +103,20 @@ impl Admin {
     /// [`AdminError::Failed`] during a membership change, and [`AdminError::File`] if the directory cannot be used.
     pub async fn backup(&self, directory: impl AsRef<Path>) -> Result<Vec<BackupFile>, AdminError> {
         backup::download_all(&self.contact().await?, directory.as_ref()).await
+    }
+
+    /// Downloads and verifies one new file with the whole store, which one node makes as in `Store::backup_whole_store`. It works while a
+    /// member is down. [`BackupInfo::read_whole_store`] verifies the file again later.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future deletes the unfinished file. The node ends its backup 15 s later.
+    ///
+    /// # Errors
+    ///
+    /// [`AdminError::Failed`] if the file exists or cannot be written, if a key has no quorum, or if the node runs release 0.1.4.
+    pub async fn backup_whole_store(&self, file: impl AsRef<Path>) -> Result<BackupInfo, AdminError> {
+        backup::download_whole_store(&self.contact().await?, file.as_ref()).await
     }
 
     async fn run(&self, request: Request) -> Result<Completed, AdminError> {
@@ -201,14 +216,13 @@ impl fmt::Debug for Admin {
 }
 
 impl Contact<'_> {
-    /// Fetches one part of a node's backup.
+    /// Fetches one part of a backup.
     pub(super) async fn backup_part(
         &self,
         target: NodeId,
-        download: u64,
-        part: u64,
+        request: Request,
     ) -> Result<bytes::Bytes, Failure> {
-        let call = Call { target, request: Request::BackupPart { download, part } };
+        let call = Call { target, request };
         match self.admin.call(self.node, call, Some(PART_WAIT)).await? {
             Response::BackupPart(bytes) => Ok(bytes),
             _ => Err(unexpected()),

@@ -19,6 +19,13 @@ pub(super) struct Downloads {
     part_bytes_max: usize,
 }
 
+/// What a download contains.
+#[derive(Clone, Copy)]
+pub(super) enum Scope {
+    Node,
+    WholeStore,
+}
+
 struct Download {
     id: u64,
     /// Closed once the download has ended.
@@ -42,14 +49,26 @@ impl Downloads {
     }
 
     /// Returns a part of the download with this ID, which is empty at the end.
-    pub(super) async fn part(&self, store: &Store, id: u64, part: u64) -> Result<Bytes, Failure> {
-        let requests = self.find_or_start(store, id, part)?;
+    pub(super) async fn part(
+        &self,
+        store: &Store,
+        scope: Scope,
+        id: u64,
+        part: u64,
+    ) -> Result<Bytes, Failure> {
+        let requests = self.find_or_start(store, scope, id, part)?;
         let (reply, answer) = oneshot::channel();
         requests.send(PartRequest { part, reply }).await.map_err(|_| Failure::not_done(ENDED))?;
         answer.await.map_err(|_| Failure::not_done(ENDED))?
     }
 
-    fn find_or_start(&self, store: &Store, id: u64, part: u64) -> Result<mpsc::Sender<PartRequest>, Failure> {
+    fn find_or_start(
+        &self,
+        store: &Store,
+        scope: Scope,
+        id: u64,
+        part: u64,
+    ) -> Result<mpsc::Sender<PartRequest>, Failure> {
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         match current.as_ref().filter(|download| !download.requests.is_closed()) {
             Some(download) if download.id == id => return Ok(download.requests.clone()),
@@ -64,7 +83,10 @@ impl Downloads {
         }
         let (sender, parts) = mpsc::channel(1);
         let writer = PartWriter { parts: sender, part_bytes_max: self.part_bytes_max };
-        let backup = store.stream_backup(io::BufWriter::with_capacity(self.part_bytes_max, writer));
+        let backup = match scope {
+            Scope::Node => store.stream_backup(io::BufWriter::with_capacity(self.part_bytes_max, writer)),
+            Scope::WholeStore => tokio::spawn(writer.export(store.clone())),
+        };
         let (requests, asked) = mpsc::channel(1);
         tokio::spawn(send_parts(backup, parts, asked));
         *current = Some(Download { id, requests: requests.clone() });
@@ -94,6 +116,26 @@ async fn send_parts(
         };
         next += 1;
         let _ = reply.send(Ok(bytes));
+    }
+}
+
+impl PartWriter {
+    /// Passes on a backup of the whole store, which needs no thread.
+    #[cfg(feature = "scan")]
+    async fn export(self, store: Store) -> Result<(), BackupError> {
+        let mut export = crate::store::export::Export::start(store).await?;
+        while let Some(mut bytes) = export.next_part().await? {
+            while !bytes.is_empty() {
+                let part = bytes.split_to(bytes.len().min(self.part_bytes_max));
+                self.parts.send(part).await.map_err(|_| BackupError::Unavailable(ENDED.to_owned()))?;
+            }
+        }
+        Ok(())
+    }
+
+    #[cfg(not(feature = "scan"))]
+    async fn export(self, _: Store) -> Result<(), BackupError> {
+        Err(BackupError::Unavailable("the node was built without the `scan` feature".to_owned()))
     }
 }
 

@@ -10,7 +10,7 @@ use quorate_driver::network::Network;
 use quorate_storage::error::{StartError, WireError};
 use quorate_transport::{Access, Body, Incoming, Message, ProtocolId, Status, Transport};
 
-use super::download::Downloads;
+use super::download::{Downloads, Scope};
 use super::wire::{Call, Failure, Report, Request, Response};
 use super::{ADMIN_PROTOCOL, NodeDetails};
 use crate::store::Store;
@@ -110,8 +110,13 @@ impl Service {
             Request::Change(change) => completed(self.store.change_members(change).await),
             Request::Repair => completed(self.store.repair().await),
             Request::BackupPart { download, part } => {
-                self.downloads.part(&self.store, download, part).await.map(Response::BackupPart)
+                self.downloads.part(&self.store, Scope::Node, download, part).await.map(Response::BackupPart)
             }
+            Request::WholeBackupPart { download, part } => self
+                .downloads
+                .part(&self.store, Scope::WholeStore, download, part)
+                .await
+                .map(Response::BackupPart),
         }
     }
 

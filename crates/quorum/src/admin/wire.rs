@@ -39,6 +39,11 @@ pub(super) enum Request {
         download: u64,
         part: u64,
     },
+    /// The same for a backup of the whole store.
+    WholeBackupPart {
+        download: u64,
+        part: u64,
+    },
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -69,12 +74,18 @@ impl Request {
     pub(super) fn access(&self) -> Access {
         match self {
             Self::Report => Access::Read,
-            Self::Change(_) | Self::Repair | Self::BackupPart { .. } => Access::Administer,
+            Self::Change(_) | Self::Repair | Self::BackupPart { .. } | Self::WholeBackupPart { .. } => {
+                Access::Administer
+            }
         }
     }
 
     pub(super) fn lane(&self) -> Lane {
-        if let Self::BackupPart { .. } = self { Lane::Bulk } else { Lane::Normal }
+        if let Self::BackupPart { .. } | Self::WholeBackupPart { .. } = self {
+            Lane::Bulk
+        } else {
+            Lane::Normal
+        }
     }
 }
 
@@ -113,6 +124,11 @@ impl Call {
                 out.put_u64_le(*download);
                 out.put_u64_le(*part);
             }
+            Request::WholeBackupPart { download, part } => {
+                out.put_u8(WHOLE_BACKUP_PART);
+                out.put_u64_le(*download);
+                out.put_u64_le(*part);
+            }
         }
         out.freeze()
     }
@@ -125,6 +141,7 @@ impl Call {
             CHANGE => Request::Change(read_change(&mut reader)?),
             REPAIR => Request::Repair,
             BACKUP_PART => Request::BackupPart { download: reader.u64()?, part: reader.u64()? },
+            WHOLE_BACKUP_PART => Request::WholeBackupPart { download: reader.u64()?, part: reader.u64()? },
             _ => return Err(WireError::Field("request")),
         };
         // A field that this release ignored could change what the operator meant.
@@ -236,6 +253,7 @@ fn read_change(reader: &mut Reader) -> Result<MemberChange, WireError> {
         removed: read_nodes(reader)?,
         lost: read_nodes(reader)?,
         replicas: reader.optional(Reader::u8)?,
+        replicas_target: None,
     };
     // The procedure compares these lists in each step.
     if change.added.len().max(change.removed.len()).max(change.lost.len()) > View::MEMBERS_MAX {
@@ -267,3 +285,4 @@ const CHANGE: u8 = 2;
 const REPAIR: u8 = 3;
 const BACKUP_PART: u8 = 4;
 const COMPLETED: u8 = 5;
+const WHOLE_BACKUP_PART: u8 = 6;

@@ -3,6 +3,7 @@
 //! A procedure stores nothing. In each step it polls the nodes, compares the current view with its goal, and proposes
 //! what is missing. It can therefore be repeated on any node, and several can run at once.
 
+pub(crate) mod autopilot;
 mod change;
 pub(crate) mod join_watch;
 pub(crate) mod joining;
@@ -12,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_core::{NodeId, Outcome, Time};
 use quorate_storage::Key;
 
+use self::autopilot::Autopilot;
 use self::join_watch::JoinWatch;
 use crate::replication::context::Ctx;
 use crate::replication::membership::Membership;
@@ -27,6 +29,8 @@ pub(crate) type Finished = (ProcedureId, Result<Completed, ProcedureError>);
 pub(crate) struct Procedures {
     running: BTreeMap<ProcedureId, (Procedure, Run)>,
     pub(crate) joining: Option<joining::Joining>,
+    /// It takes the place of `joining`.
+    pub(crate) autopilot: Option<Autopilot>,
     /// This node, if it has a seed and so adds itself.
     pub(crate) seeded: Option<Member>,
     /// When this node was last polled.
@@ -69,14 +73,23 @@ enum Step {
 impl Procedures {
     pub(crate) fn deadline(&self) -> Option<Time> {
         let watch = self.join_watch.as_ref().map(|watch| watch.poll_at);
-        self.all().map(|(_, run)| run.poll_at).chain(watch).min()
+        let autopilot = self.autopilot.as_ref().map(|autopilot| autopilot.poll_at);
+        self.all().map(|(_, run)| run.poll_at).chain(watch).chain(autopilot).min()
     }
 
     fn all(&self) -> impl Iterator<Item = &(Procedure, Run)> {
-        self.running.values().chain(self.joining.iter().map(|joining| &joining.attempt))
+        let joining = self.joining.iter().map(|joining| &joining.attempt);
+        let automatic = self.autopilot.iter().flat_map(|autopilot| &autopilot.attempt);
+        self.running.values().chain(joining).chain(automatic)
     }
 
     pub(crate) fn start(&mut self, cx: &mut Ctx, procedure: Procedure) -> ProcedureId {
+        let procedure = match (procedure, &self.autopilot) {
+            (Procedure::Change(change), Some(autopilot)) => {
+                Procedure::Change(change.following(autopilot.replicas))
+            }
+            (procedure, _) => procedure,
+        };
         self.last += 1;
         let id = ProcedureId(self.last);
         if self.running.len() >= RUNNING_MAX {
@@ -111,6 +124,9 @@ impl Procedures {
             self.joining = None;
         }
         self.join_watch = JoinWatch::of_current_view(cx);
+        if let Some(autopilot) = &mut self.autopilot {
+            autopilot.view_changed(cx);
+        }
         for (_, run) in self.running.values_mut() {
             run.poll_at = cx.now;
         }
@@ -135,15 +151,20 @@ impl Procedures {
         if let Some(watch) = &mut self.join_watch {
             watch.reported(cx, from);
         }
-        let mut all =
-            self.running.values_mut().chain(self.joining.iter_mut().map(|joining| &mut joining.attempt));
+        if let Some(autopilot) = &mut self.autopilot {
+            autopilot.reported(cx, from, &report);
+        }
+        let joining = self.joining.iter_mut().map(|joining| &mut joining.attempt);
+        let automatic = self.autopilot.iter_mut().flat_map(|autopilot| &mut autopilot.attempt);
+        let mut all = self.running.values_mut().chain(joining).chain(automatic);
         let Some((_, run)) = all.find(|(_, run)| run.token == report.token) else {
             return;
         };
         run.heard.insert(from, cx.now);
         run.lost.extend(report.lost.iter().cloned());
         if run.reports.insert(from, report.clone()).is_none_or(|earlier| {
-            earlier != Report { lacks: earlier.lacks.clone(), ..report } && run.waiting_for.contains(&from)
+            earlier != Report { lacks: earlier.lacks.clone(), live: earlier.live.clone(), ..report }
+                && run.waiting_for.contains(&from)
         }) {
             run.progressed = cx.now;
         }
@@ -155,6 +176,9 @@ impl Procedures {
         }
         if let Some(watch) = &mut self.join_watch {
             watch.wake(cx, peers, membership);
+        }
+        if let Some(autopilot) = &mut self.autopilot {
+            autopilot.wake(cx, peers, membership);
         }
         self.running.retain(|id, (procedure, run)| {
             if run.poll_at > cx.now {
@@ -186,6 +210,10 @@ impl Run {
         }
     }
 
+    fn automatic(cx: &mut Ctx) -> Self {
+        Self { token: AUTOMATIC, ..Self::new(cx) }
+    }
+
     /// Does what the goal needs next, and polls the nodes. Returns `None` while the procedure goes on.
     fn step(
         &mut self,
@@ -200,7 +228,9 @@ impl Run {
             if cx.view.next.is_some() {
                 self.lost.clear();
             }
-            self.token = cx.rng.next_u64();
+            if self.token != AUTOMATIC {
+                self.token = cx.rng.next_u64();
+            }
             self.reports = BTreeMap::new();
             self.progressed = cx.now;
         }
@@ -310,6 +340,8 @@ fn unfit(peers: &Peers) -> impl Iterator<Item = (NodeId, &'static str)> {
         .filter(|(_, field)| ["cluster", "release", "strategy", "keyspaces"].contains(field))
 }
 
+/// The token of the polls that no operator has asked for.
+const AUTOMATIC: u64 = 0;
 const RUNNING_MAX: usize = 64;
 /// In resend intervals: how long an answer shows that a node is up, and how long a procedure waits without progress.
 const ALIVE_INTERVALS: u32 = 10;

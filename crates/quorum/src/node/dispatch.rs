@@ -143,6 +143,10 @@ impl Node {
         let peers = &mut self.peers;
         peers.prune(cx);
         cx.heard_from(from);
+        #[cfg(feature = "procedures")]
+        if let Some(autopilot) = &mut self.procedures.autopilot {
+            autopilot.heard_from(cx, from);
+        }
         if peers.is_forsaken(from) && !peers.is_older(from) {
             self.transfer.returned(from);
         }

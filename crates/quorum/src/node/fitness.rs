@@ -4,8 +4,8 @@ use super::Node;
 use crate::replication::context::metadata::Leftovers;
 
 /// The reasons that last until the operator acts.
-pub(crate) const NEEDS_OPERATOR: [&str; 6] =
-    [NOT_MEMBER, JOIN_REFUSED, REJECTED, CLAIMED, CLOCK_AHEAD, CLOCK_BEHIND];
+pub(crate) const NEEDS_OPERATOR: [&str; 7] =
+    [NOT_MEMBER, RETIRED, JOIN_REFUSED, REJECTED, CLAIMED, CLOCK_AHEAD, CLOCK_BEHIND];
 const NOT_MEMBER: &str = "the node is not a member; if it was removed, shut it down, call `add_node` for it or start it on empty storage";
 const JOIN_REFUSED: &str = "the node is not a member, and cannot add itself: its settings differ from the members', or a \
                             member runs an older release; see its log";
@@ -20,6 +20,11 @@ pub(crate) const CLOCK_BEHIND: &str = "the node's clock is behind most members' 
 
 const BOOTSTRAPPING: &str =
     "the node is bootstrapping its cluster, and waits for the other initial members; start them";
+pub(crate) const REPLACING: &str = "the node is not a member yet, and waits for state transfer, which begins once each member has \
+                                    answered or has been silent for 10 s";
+pub(crate) const TRANSFERRING: &str = "the node is copying its data from the other members by state transfer";
+const RETIRED: &str =
+    "the node has been removed from the members; erase it, or restart it to make it a member again";
 const CATCHING_UP: &str =
     "the node is waiting for state transfer; if its cluster is new, bootstrap it with a seed";
 
@@ -34,7 +39,7 @@ impl Node {
         } else if !peers.is_empty() && peers.iter().all(|peer| self.peers.rejected(*peer).is_some()) {
             Some(REJECTED)
         } else if !self.cx.standing.is_caught_up {
-            Some(if self.cx.standing.is_bootstrapping { BOOTSTRAPPING } else { CATCHING_UP })
+            Some(self.why_behind())
         } else if self.peers.is_starting() {
             Some("the node is waiting for its peers' handshakes")
         } else if self.peers.clock_ahead().is_some() {
@@ -46,7 +51,28 @@ impl Node {
         }
     }
 
+    fn why_behind(&self) -> &'static str {
+        if self.cx.standing.is_bootstrapping {
+            BOOTSTRAPPING
+        } else if self.has_autopilot() {
+            TRANSFERRING
+        } else {
+            CATCHING_UP
+        }
+    }
+
+    fn has_autopilot(&self) -> bool {
+        #[cfg(feature = "procedures")]
+        return self.procedures.autopilot.is_some();
+        #[cfg(not(feature = "procedures"))]
+        false
+    }
+
     fn why_unlisted(&self) -> &'static str {
+        #[cfg(feature = "procedures")]
+        if let Some(autopilot) = self.procedures.autopilot.as_ref().filter(|it| !it.is_retired) {
+            return if autopilot.is_refused { JOIN_REFUSED } else { REPLACING };
+        }
         #[cfg(feature = "procedures")]
         if let Some(joining) = &self.procedures.joining {
             return if joining.is_refused { JOIN_REFUSED } else { JOINING };
@@ -55,6 +81,8 @@ impl Node {
             "the node is not a member, and is handing over its records"
         } else if self.peers.is_starting() {
             "the node is not a member, and is waiting for its peers' handshakes"
+        } else if self.has_autopilot() {
+            RETIRED
         } else {
             NOT_MEMBER
         }

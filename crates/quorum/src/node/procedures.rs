@@ -3,6 +3,7 @@
 use quorate_core::Time;
 
 use super::Node;
+use crate::maintenance::procedure::autopilot::Autopilot;
 use crate::maintenance::procedure::join_watch::was_silent;
 use crate::maintenance::procedure::joining::Joining;
 use crate::types::io::STATE_JOINING;
@@ -27,6 +28,12 @@ impl Node {
             self.cx.outbox.write_state(STATE_JOINING, &[1]);
             self.procedures.joining = Some(Joining::new(&mut self.cx, member));
         }
+    }
+
+    /// Has the node keep the store at `size` members and `replicas` replicas. It is only for `quorate::Cluster`.
+    #[doc(hidden)]
+    pub fn start_autopilot(&mut self, member: crate::types::view::Member, size: usize, replicas: u8) {
+        self.procedures.autopilot = Some(Autopilot::new(&self.cx, member, size, replicas));
     }
 
     /// Decides, after a view change, whether a node that adds itself goes on doing so. The arguments say whether the

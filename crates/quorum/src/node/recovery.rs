@@ -17,6 +17,7 @@ use quorate_storage::internal::{restored, retired};
 use quorate_storage::{Recovered, StateName};
 
 use super::Node;
+use super::catalog::{self, Catalog, Listed};
 use super::reconfigure::Origin;
 use crate::maintenance::state_transfer::{Checkpoint, Lost, StateTransfer};
 use crate::maintenance::storage_scan::Maintenance;
@@ -34,6 +35,7 @@ use crate::types::io::{
     STATE_JOINING, STATE_LOSSES, STATE_LOST, STATE_MARKS, STATE_ORDINALS, STATE_PLAN, STATE_ROSTER,
     STATE_STANDING, STATE_UNMERGED, STATE_VIEW, STATE_VOTES,
 };
+use crate::types::layout::Entry;
 use crate::types::message::{Epoch, Roster};
 use crate::types::version::Ordinals;
 use crate::types::view::{Plan, PlannedView, View};
@@ -65,6 +67,7 @@ impl Node {
             reason: "stored metadata is corrupt or from a newer version",
         })?;
         states.check(&config, source.unwrap_or(recovered.store))?;
+        let source = source.filter(|_| !catalog::is_whole_backup(&recovered));
         // A backup of a node that had not caught up bootstraps nothing.
         let is_incomplete =
             source.is_some() && !states.standing.is_some_and(|standing| standing.is_caught_up);
@@ -130,6 +133,7 @@ impl Node {
             node.submit_view(first);
         } else {
             node.adopt(first.into(), Origin::New);
+            node.take_whole_backup(&recovered)?;
         }
         node.write_metadata(states.ordinals, states.clock);
         if source.is_some() {
@@ -149,6 +153,30 @@ impl Node {
         node.restart_scan();
         node.cx.reserve_versions();
         Ok(node)
+    }
+
+    /// Starts on a restored backup of a whole store. The node is like one that bootstraps alone, except that it has records.
+    fn take_whole_backup(&mut self, recovered: &Recovered) -> Result<(), ConfigError> {
+        if !catalog::is_whole_backup(recovered) {
+            return Ok(());
+        }
+        if !self.cx.standing.is_bootstrapping || self.cx.view.nodes() != [self.cx.config.node] {
+            let reason =
+                "a backup of a whole store starts as the only member; use a seed or `Config::single_node`";
+            return Err(ConfigError { field: "view", reason });
+        }
+        let mut listed = Catalog::read(recovered).0;
+        listed.retain(|it| !retired::contains(&recovered.states, it.keyspace));
+        // The only member holds each key, whatever the strategy.
+        let entry = |it: &Listed| Entry {
+            keyspace: it.keyspace,
+            kind: it.kind,
+            placement: self.cx.layout.placement(it.keyspace).unwrap_or_default(),
+        };
+        let entries = Vec::from_iter(listed.iter().map(entry));
+        self.cx.layout.check(&entries)?;
+        self.cx.outbox.write(restored::handled());
+        Ok(())
     }
 
     fn assemble(
@@ -347,6 +375,18 @@ impl<'a> Entries<'a> {
 #[cfg(feature = "driver")]
 pub(crate) fn stored_view(recovered: &Recovered) -> Option<View> {
     Some(Entries::new(recovered).read(STATE_VIEW, Views::decode).ok()??.current)
+}
+
+/// The keyspaces of which the storage holds records, and their modes.
+#[cfg(feature = "driver")]
+pub(crate) fn stored_keyspaces(
+    recovered: &Recovered,
+) -> BTreeMap<quorate_storage::KeyspaceId, crate::types::keyspace::Kind> {
+    if catalog::is_whole_backup(recovered) {
+        return Catalog::read(recovered).0.iter().map(|it| (it.keyspace, it.kind)).collect();
+    }
+    let views = Entries::new(recovered).read(STATE_VIEW, Views::decode).ok().flatten();
+    views.iter().flat_map(|views| &views.layout).map(|it| (it.keyspace, it.kind)).collect()
 }
 
 /// Whether these are the entries of a node that has caught up.

@@ -16,10 +16,11 @@ mod forsaken;
 mod marks;
 pub(crate) mod origin;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::BytesMut;
 use quorate_core::{NodeId, StoreId, Time};
+use quorate_storage::KeyspaceId;
 use quorate_storage::io::Urgency;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -77,6 +78,8 @@ struct Link {
     agreed: u64,
     /// The first setting that differs.
     mismatch: Option<&'static str>,
+    /// This node's keyspaces that the peer's latest hello did not list.
+    lacking: Vec<KeyspaceId>,
     greet_at: Time,
     /// The store ID that a peer on wire format 1 knows this node by. It answers no other.
     alias: Option<StoreId>,
@@ -151,6 +154,11 @@ impl Peers {
 
     pub(crate) fn mismatches(&self) -> Vec<(NodeId, &'static str)> {
         self.links.iter().filter_map(|(peer, link)| Some((*peer, link.mismatch?))).collect()
+    }
+
+    #[cfg(all(feature = "backup", feature = "scan"))]
+    pub(crate) fn lacks_keyspace(&self, peer: NodeId, keyspace: KeyspaceId) -> bool {
+        self.links.get(&peer).is_some_and(|link| link.lacking.contains(&keyspace))
     }
 
     /// Whether a peer has confirmed the view of this epoch, or has no way to.
@@ -407,6 +415,8 @@ impl Peers {
         link.agreed = if is_same_epoch && conflict.is_none() { epoch } else { 0 };
         link.epoch = epoch;
         link.version = theirs.version;
+        let listed = BTreeSet::from_iter(theirs.keyspaces.iter().map(|entry| entry.keyspace));
+        link.lacking = cx.config.keyspaces.keys().copied().filter(|id| !listed.contains(id)).collect();
         link.has_forsaken = theirs.has_forsaken;
         link.is_related = !theirs.stores.is_empty() && (!ours.stores.is_empty() || ours.is_configured());
         // A node with other members has not bootstrapped alone, even if the store shrinks to that node a moment later.

@@ -14,6 +14,7 @@ mod apply;
 mod arrivals;
 mod counters;
 mod dot_requests;
+mod drain;
 mod held;
 mod ticket;
 
@@ -29,6 +30,7 @@ use quorate_storage::{Key, Write};
 use self::arrivals::Arrivals;
 pub(crate) use self::counters::{Counters, DotsEntry};
 use self::dot_requests::{DotRequests, Earlier};
+use self::drain::Drain;
 use self::held::{Change, Held};
 pub(crate) use self::ticket::Ticket;
 use crate::replication::context::metadata::Leftovers;
@@ -52,6 +54,7 @@ pub(crate) struct Replica {
     dot_requests: DotRequests,
     arrivals: Arrivals,
     counters: Counters,
+    pub(crate) drain: Drain,
 }
 
 /// Follows what happens to the records. The replica calls it synchronously and lends it the keys.
@@ -109,6 +112,7 @@ impl Replica {
             dot_requests: DotRequests::default(),
             arrivals,
             counters,
+            drain: Drain::default(),
         }
     }
 
@@ -172,12 +176,16 @@ impl Replica {
                 return cx.reply(from, call, Answer::Refused(Refusal::Restored));
             }
             self.waiting += 1;
+            self.drain.ticket_issued(cx);
             let ticket = Ticket { boot: cx.boot, position: self.dot_requests.count };
             return self.answer(cx, 0, from, call, ticket.to_answer());
         }
         // The record shows the first request's value, or what has replaced it.
         let ask = if earlier.is_some() { Ask::Read } else { ask };
         self.waiting += 1;
+        if let Ask::Mint { .. } = ask {
+            self.drain.write_admitted();
+        }
         self.submit(cx, observer, request.key, Job::Request { from, call, ask });
     }
 
@@ -190,6 +198,15 @@ impl Replica {
         }
         if self.waiting >= cx.config.requests_max {
             return Err(Refusal::Overloaded);
+        }
+        if self.drain.has_begun {
+            let has_data_type = cx.data_type_of(request.key.keyspace).is_some();
+            // Another replica can do this work, unless the request is an update with this replica's ticket.
+            match ask {
+                Ask::Tag if has_data_type => return Err(Refusal::Overloaded),
+                Ask::Mint { .. } if !has_data_type => return Err(Refusal::Overloaded),
+                _ => {}
+            }
         }
         // A current replica that is catching up may have lost a promise, or a copy that a quorum relies on. It can
         // still store writes. A joining replica may answer, because a quorum of the current ones is asked too.
@@ -344,8 +361,11 @@ impl Replica {
     ) {
         match job {
             Job::Request { from, call, ask } => {
-                if let (Ask::Mint { .. }, Answer::Refused(refusal)) = (ask, &answer) {
-                    self.dot_requests.refuse(call, *refusal);
+                if let Ask::Mint { .. } = ask {
+                    self.drain.write_applied(cx, batch);
+                    if let Answer::Refused(refusal) = &answer {
+                        self.dot_requests.refuse(call, *refusal);
+                    }
                 }
                 self.answer(cx, batch, from, call, answer);
             }

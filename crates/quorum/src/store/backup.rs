@@ -11,7 +11,7 @@ use crate::node::recovery::is_caught_up;
 
 impl Store {
     /// Writes this node's records and hints to a new file, while the node keeps serving. Back up every node, because
-    /// each holds only its own replicas.
+    /// each holds only its own replicas. `backup_whole_store` writes one file for all nodes instead.
     ///
     /// [`restore`](quorate_storage::backup::restore) loads the file into empty storage. What happens next depends on
     /// [`Config::start`](crate::Config::start):

@@ -22,6 +22,10 @@ pub(crate) enum Command {
     Addresses {
         reply: Reply<BTreeMap<NodeId, String>>,
     },
+    #[cfg(all(feature = "backup", feature = "scan"))]
+    BackupContents {
+        reply: Reply<crate::node::export::Contents>,
+    },
     View {
         view: View,
         reply: Reply<()>,
@@ -59,6 +63,8 @@ impl Commands {
                 let known = core.addresses().0.iter().filter(|(node, _)| members.contains(node));
                 let _ = reply.send(Ok(known.map(|(node, (_, address))| (*node, address.clone())).collect()));
             }
+            #[cfg(all(feature = "backup", feature = "scan"))]
+            Command::BackupContents { reply } => drop(reply.send(Ok(core.backup_contents()))),
             Command::View { reply, .. } if self.views.len() >= VIEWS_MAX => {
                 let _ = reply.send(Err(Error::Refused(Refusal::Overloaded)));
             }

@@ -113,6 +113,9 @@ impl Store {
         session: Option<Token>,
         within: Duration,
     ) -> Result<Result<Success, Failure>, StoreError> {
+        if self.0.gate.is_closed() {
+            return Err(StoreError::NotRunning);
+        }
         let operation = Operation { key, action, deadline: Time::MAX, session };
         let (reply, answer) = oneshot::channel();
         self.0.driver.send(Request::Operate { operation, within, reply }).map_err(StoreError::unanswered)?;

@@ -28,6 +28,7 @@ use super::outage::Outage;
 use super::seeds::AddressBook;
 use crate::node::fitness::{JOINING, NEEDS_OPERATOR};
 use crate::node::{Node, Status};
+use crate::types::error::{Error, Refusal};
 use crate::types::io::{Event, Input, Output};
 use crate::types::message::Epoch;
 use crate::types::operation::{Failure, Operation, OperationId, Success};
@@ -43,6 +44,14 @@ pub(crate) enum Request {
         within: Duration,
         reply: Reply,
     },
+    /// Reads a key's whole record for a backup.
+    #[cfg(all(feature = "backup", feature = "scan"))]
+    Export {
+        key: quorate_storage::Key,
+        reply: Reply,
+    },
+    /// It is answered once the node has drained. It has no priority, so it follows the operations that were accepted.
+    Drain(oneshot::Sender<()>),
     Command(Command),
 }
 
@@ -62,6 +71,8 @@ pub(crate) struct StoreHost {
     suspected: BTreeMap<NodeId, bool>,
     waiting: NumberMap<OperationId, Reply>,
     operations: u64,
+    /// The callers that wait for the drain, once it has begun.
+    draining: Option<Vec<oneshot::Sender<()>>>,
     commands: Commands,
     health: HealthChecks,
     outage: Outage,
@@ -137,6 +148,7 @@ impl StoreHost {
             suspected: BTreeMap::new(),
             waiting: NumberMap::default(),
             operations: 0,
+            draining: None,
             commands: Commands::default(),
             health: HealthChecks::default(),
             outage: Outage::default(),
@@ -156,6 +168,23 @@ impl StoreHost {
             ticked: false,
             stall: Stall { transferred: 0, since: Time::ZERO, warn_after: STALL },
             logged: None,
+        }
+    }
+
+    fn await_reply(&mut self, reply: Reply) -> OperationId {
+        self.operations += 1;
+        let id = OperationId(self.operations);
+        self.waiting.insert(id, reply);
+        id
+    }
+
+    /// The node's own operations end first, because they may need its replica to apply them.
+    fn continue_drain(&mut self, core: &mut Node, now: Time) {
+        let Some(callers) = &mut self.draining else { return };
+        if self.waiting.is_empty() && core.drain(now) {
+            for caller in callers.drain(..) {
+                let _ = caller.send(());
+            }
         }
     }
 
@@ -252,14 +281,26 @@ impl Host for StoreHost {
             Request::Command(command) => self.commands.start(cx.core_mut(), now, command),
             // The caller has gone, and nothing was started.
             Request::Operate { reply, .. } if reply.is_closed() => {}
+            // Its caller has passed the gate just before the drain began.
+            Request::Operate { reply, .. } if self.draining.is_some() => {
+                let _ = reply.send(Err(Error::Refused(Refusal::Overloaded).into()));
+            }
             Request::Operate { mut operation, within, reply } => {
-                self.operations += 1;
-                let id = OperationId(self.operations);
+                let id = self.await_reply(reply);
                 operation.deadline = now + within;
-                self.waiting.insert(id, reply);
                 #[cfg(feature = "metrics")]
                 self.metrics.started(id, now);
                 cx.handle(Input::Operate { id, operation });
+            }
+            #[cfg(all(feature = "backup", feature = "scan"))]
+            Request::Export { key, reply } => {
+                let id = self.await_reply(reply);
+                cx.core_mut().export(now, id, key);
+            }
+            Request::Drain(reply) => {
+                let callers = self.draining.get_or_insert_default();
+                callers.retain(|caller| !caller.is_closed());
+                callers.push(reply);
             }
         }
     }
@@ -366,6 +407,7 @@ impl Host for StoreHost {
             self.is_ready.send_replace(milestones.is_ready);
         }
         self.commands.finish(cx.core_mut(), now);
+        self.continue_drain(cx.core_mut(), now);
     }
 
     fn shutdown(&mut self, cx: &mut Context<'_, Self>) {

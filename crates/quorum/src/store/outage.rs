@@ -25,8 +25,7 @@ impl Outage {
 
     pub(super) fn reason(&self, now: Time) -> Option<&'static str> {
         let (first, last) = self.recent(now)?;
-        (last.since(first) >= FAILING_MAX)
-            .then_some("all operations fail, and too few replicas answer this node")
+        (last.since(first) >= FAILING_MAX).then_some(NO_QUORUM)
     }
 
     fn recent(&self, now: Time) -> Option<(Time, Time)> {
@@ -34,6 +33,7 @@ impl Outage {
     }
 }
 
+pub(super) const NO_QUORUM: &str = "no quorum: all operations fail, and too few replicas answer this node";
 const FAILING_MAX: Duration = Duration::from_secs(5);
 /// An unhealthy node may get no operation that could succeed.
 const MEMORY: Duration = Duration::from_secs(30);

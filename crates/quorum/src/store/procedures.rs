@@ -6,6 +6,8 @@ use quorate_driver::Error as DriverError;
 use super::Store;
 use super::commands::Command;
 use super::host::Request;
+use super::outage::NO_QUORUM;
+use crate::node::fitness::{REPLACING, TRANSFERRING};
 use crate::types::procedure::{Completed, MemberChange, NewMember, Procedure, ProcedureError};
 use crate::types::view::View;
 
@@ -124,6 +126,19 @@ impl Store {
     #[doc(alias = "full repair")]
     pub async fn repair(&self) -> Result<Completed, ProcedureError> {
         self.run(Procedure::Repair).await
+    }
+
+    /// What the operator must do, if `reason` lasts because the autopilot cannot replace some members.
+    pub(super) fn remedy_for_lost_members(&self, reason: &str) -> Option<String> {
+        let nodes =
+            Vec::from_iter(self.0.progress.borrow().irreplaceable.iter().map(NodeId::to_string)).join(" ");
+        if nodes.is_empty() || ![REPLACING, TRANSFERRING, NO_QUORUM].contains(&reason) {
+            return None;
+        }
+        Some(format!(
+            "no quorum of the members has the data, because these are silent or have lost theirs: {nodes}; bring them back, or if their \
+             disks are gone, give up the writes that only they held with `quorate-admin quorum remove-node {nodes} --lost --yes`"
+        ))
     }
 
     async fn run(&self, procedure: Procedure) -> Result<Completed, ProcedureError> {

@@ -12,6 +12,7 @@ use quorate_transport::{ProtocolId, Transport};
 
 pub use self::error::ClientError;
 use self::nodes::Nodes;
+pub(super) use self::nodes::PROBE_LIFE;
 
 /// The default transport protocol ID on which a store serves clients.
 pub const CLIENT_PROTOCOL: ProtocolId = ProtocolId::new(0x0024);

@@ -24,11 +24,17 @@ impl Server {
 
     async fn respond(&self, request: Request, within: Duration) -> Result<Response, Fault> {
         let store = Store(self.store.get().and_then(Weak::upgrade).ok_or(Fault::NotRunning)?);
+        if store.0.gate.is_closed() {
+            return Err(Fault::NotRunning);
+        }
         let check = |keyspace, kind| store.check(keyspace, kind).map_err(Fault::from);
         match request {
             Request::Members => {
                 // The answer comes from the node's task, so a stalled node gives none.
                 let addresses = store.command(|reply| Command::Addresses { reply }).await?;
+                if !store.0.gate.admit_probe() {
+                    return Err(Fault::NotRunning);
+                }
                 Ok(Response::Members {
                     is_healthy: quorate_driver::Handle::health(&store).is_ok(),
                     addresses,

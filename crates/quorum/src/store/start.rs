@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use futures_util::future::BoxFuture;
 use quorate_causality::{TimeSource, WallSource};
@@ -15,6 +16,7 @@ use quorate_storage::{KeyspaceId, Storage, Tenant};
 use quorate_transport::{ProtocolId, Transport};
 
 use super::disk::Disk;
+use super::drain::Gate;
 use super::host::StoreHost;
 use super::remote::CLIENT_PROTOCOL;
 use super::seeds::{AddressBook, Found, Seeds, own_address};
@@ -22,9 +24,11 @@ use super::server::Server;
 use super::{Detector, Shared, Store};
 use crate::hints::stored::HINTS;
 use crate::hints::{self, HintLog, Shelf};
+use crate::node::catalog::{self, Catalog};
 use crate::node::{Node, recovery};
 use crate::types::config::{Config, Start};
 use crate::types::io::{Event, Input};
+use crate::types::view::View;
 use crate::types::wire;
 
 /// The default transport protocol ID of a [`Store`].
@@ -42,6 +46,9 @@ pub struct Builder {
     hints: Option<Box<dyn HintLog>>,
     retired: Vec<KeyspaceId>,
     seeds: Seeds,
+    /// Whether the node changes the members by itself.
+    #[cfg(feature = "procedures")]
+    has_autopilot: bool,
     self_describing: bool,
     #[cfg(feature = "typed")]
     self_describing_merges: Vec<KeyspaceId>,
@@ -95,6 +102,8 @@ impl Store {
             hints: None,
             retired: Vec::new(),
             seeds: Seeds::None,
+            #[cfg(feature = "procedures")]
+            has_autopilot: false,
             self_describing: true,
             #[cfg(feature = "typed")]
             self_describing_merges: Vec::new(),
@@ -136,6 +145,16 @@ impl Builder {
         self
     }
 
+    /// Has a node with a [`seed`](Self::seed) replace lost members, and follow the seed's size and the configured replication factor.
+    /// It is only for `quorate::Cluster`.
+    #[cfg(feature = "procedures")]
+    #[doc(hidden)]
+    #[must_use]
+    pub fn autopilot(mut self) -> Self {
+        self.has_autopilot = true;
+        self
+    }
+
     /// Sets the addresses of running nodes, from which new storage learns the view and the members' addresses.
     ///
     /// With any seed, [`Config::view`] is ignored, and new storage joins whatever [`Config::start`] says. The node is no
@@ -171,6 +190,13 @@ impl Builder {
     pub fn wall(mut self, wall: impl TimeSource + Send + 'static) -> Self {
         self.wall = Box::new(wall);
         self
+    }
+
+    /// [`wall`](Self::wall) for `quorate::Cluster`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn wall_clock(self, clock: impl Fn() -> SystemTime + Send + 'static) -> Self {
+        self.wall(WallClock(clock))
     }
 
     /// Sets a failure detector, which is polled every 100 ms.
@@ -338,27 +364,36 @@ impl Builder {
         for keyspace in retired {
             recovered.retire_keyspace(keyspace);
         }
-        let stored = recovery::stored_view(&recovered);
-        #[cfg(feature = "procedures")]
+        let mut stored = recovery::stored_view(&recovered);
         let member = config.own_member();
+        let catalog = Catalog::read(&recovered);
+        if catalog::is_whole_backup(&recovered) {
+            stored = Some(View::new(config.view.replicas, [member]));
+            config.start = Start::Found;
+        }
+        #[cfg(feature = "procedures")]
+        let replicas_target = config.view.replicas;
         #[cfg(feature = "procedures")]
         let is_new = stored.is_none();
         let Found { view, mut addresses, start } =
             self.seeds.find(&transport, protocol, &config, stored).await?;
         config.view = view;
         config.start = start;
-        if config.message_bytes_max(config.view.replicas) > transport.body_max() {
+        let replicas = config.view.replicas;
+        #[cfg(feature = "procedures")]
+        let replicas = if self.has_autopilot { replicas.max(replicas_target) } else { replicas };
+        if config.message_bytes_max(replicas) > transport.body_max() {
             let reason =
                 "the largest record does not fit in a message; lower it or raise the transport's `body_max`";
             let error = ConfigError { field: "record_bytes_max", reason };
-            let needed = config.message_bytes_max(config.view.replicas);
+            let needed = config.message_bytes_max(replicas);
             let room = transport.body_max();
             return Err(error
                 .logged(format_args!("a message needs {needed} bytes, `body_max` is {room}"))
                 .into());
         }
         #[cfg(feature = "procedures")]
-        let replicas_max = (1..=crate::types::view::View::REPLICAS_MAX)
+        let replicas_max = (1..=View::REPLICAS_MAX)
             .rfind(|replicas| config.message_bytes_max(*replicas) <= transport.body_max())
             .unwrap_or(0);
         let random = || {
@@ -369,9 +404,14 @@ impl Builder {
         let mut core = Node::new(config.clone(), recovered, BootId::new(random()?), random()?, Time::ZERO)?;
         core.allow_self_describing(self.self_describing);
         #[cfg(feature = "procedures")]
-        if let Seeds::Name(_) = self.seeds {
-            core.join(member, is_new);
+        match &self.seeds {
+            Seeds::Name(seed) if self.has_autopilot => {
+                core.start_autopilot(member, seed.size, replicas_target)
+            }
+            Seeds::Name(_) => core.join(member, is_new),
+            Seeds::None | Seeds::Running(_) => {}
         }
+        core.store_catalog(&catalog);
         core.addresses().0.append(&mut addresses.0);
         core.addresses().0.remove(&config.node);
         core.addresses().0.extend(own_address(&*transport).0);
@@ -391,6 +431,7 @@ impl Builder {
         host.clients = clients;
         let store = Store(Arc::new(Shared {
             node: config.node,
+            gate: Gate::default(),
             observer: host.publisher.observer(),
             stop_checks: host.stop_checks.mailbox().clone(),
             unfit: host.unfit.subscribe(),
@@ -419,6 +460,15 @@ impl Builder {
         }));
         server.serve(&store);
         Ok(store)
+    }
+}
+
+struct WallClock<F>(F);
+
+impl<F: Fn() -> SystemTime> TimeSource for WallClock<F> {
+    /// The store takes only raw readings, which may go backwards.
+    fn now(&self) -> Time {
+        Time::ZERO + self.0().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()
     }
 }
 

@@ -161,7 +161,7 @@ impl Config {
     }
 
     /// This node, at the location that the view gives it.
-    #[cfg(all(feature = "driver", feature = "procedures"))]
+    #[cfg(feature = "driver")]
     pub(crate) fn own_member(&self) -> crate::types::view::Member {
         self.view.member(self.node).copied().unwrap_or(self.node.into())
     }

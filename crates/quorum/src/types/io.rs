@@ -199,6 +199,8 @@ pub(crate) const STATE_JOINING: StateName = StateName(18);
 pub(crate) const STATE_FEATURES: StateName = StateName(19);
 /// A list of 8-byte node IDs: the members whose sets, maps and counters a restored node has yet to merge.
 pub(crate) const STATE_UNMERGED: StateName = StateName(20);
+/// The keyspaces and their names.
+pub(crate) const STATE_CATALOG: StateName = StateName(21);
 
 /// An event for logs and metrics.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -86,6 +86,10 @@ impl Layout {
         Ok(())
     }
 
+    pub(crate) fn placement(&self, keyspace: KeyspaceId) -> Option<u64> {
+        self.current.get(&keyspace).map(|(entry, _)| entry.placement)
+    }
+
     /// Notes that the storage holds a record of the keyspace. Returns whether it is the first.
     pub(crate) fn use_keyspace(&mut self, keyspace: KeyspaceId) -> bool {
         self.current.get_mut(&keyspace).is_some_and(|(_, is_used)| !std::mem::replace(is_used, true))

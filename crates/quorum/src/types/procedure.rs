@@ -33,6 +33,8 @@ pub struct MemberChange {
     pub(crate) removed: Vec<NodeId>,
     pub(crate) lost: Vec<NodeId>,
     pub(crate) replicas: Option<u8>,
+    /// The autopilot's replication factor, which applies without `replicas`.
+    pub(crate) replicas_target: Option<u8>,
 }
 
 impl MemberChange {
@@ -76,6 +78,11 @@ impl MemberChange {
         self
     }
 
+    /// Raises the replication factor towards `target`, and limits it to the number of members.
+    pub(crate) fn following(self, target: u8) -> Self {
+        Self { replicas_target: Some(target), ..self }
+    }
+
     /// The members and the replication factor after this change.
     pub(crate) fn apply(&self, view: &View) -> Result<(Vec<Member>, u8), ProcedureError> {
         let stays = |member: &&Member| !self.removed.contains(&member.node) && !self.adds(member.node);
@@ -88,7 +95,9 @@ impl MemberChange {
             ))?);
         }
         next.sort_unstable();
-        Ok((next, self.replicas.unwrap_or(view.replicas)))
+        let members = u8::try_from(next.len().max(1)).unwrap_or(u8::MAX);
+        let followed = self.replicas_target.map(|target| target.max(view.replicas).min(members));
+        Ok((next, self.replicas.or(followed).unwrap_or(view.replicas)))
     }
 
     pub(crate) fn joining(&self) -> impl Iterator<Item = NodeId> {

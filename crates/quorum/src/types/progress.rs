@@ -53,6 +53,9 @@ pub struct Progress {
     /// How many more members can fail before some key could lose its quorum. It starts at 0, and can be 12 s old. A sans-IO
     /// node reports 0.
     pub fault_tolerance: usize,
+    /// The members that are silent or lack their data, and that the autopilot cannot replace safely.
+    #[cfg(feature = "procedures")]
+    pub(crate) irreplaceable: Vec<NodeId>,
     /// The membership changes and repairs that were called on this node and are still running.
     #[cfg(feature = "procedures")]
     pub procedures: Vec<crate::types::procedure::ProcedureProgress>,

@@ -2,9 +2,11 @@
 
 #![allow(clippy::unwrap_used, reason = "a helper of a test may panic")]
 
+mod backups;
 mod client;
 mod compaction;
 mod counters;
+mod drain;
 mod expiry;
 mod ranges;
 mod sets;

@@ -3,6 +3,8 @@
 //! The magic number is followed by frames: a length (4 bytes), a payload and a checksum (8 bytes) that is seeded with
 //! the previous one. The first frame holds the store ID, the next ones hold batches of writes, and an empty one
 //! ends them. The last frame holds the [description](super::info). Format 1 has another magic number and no description.
+//!
+//! Format 3 differs from format 2 only in its magic number. It holds a [whole leaderless store](super::whole) instead of one node's storage.
 
 use std::io::{self, Read};
 
@@ -21,8 +23,20 @@ pub(super) struct BackupWriter<W> {
 }
 
 impl<W: io::Write> BackupWriter<W> {
-    pub(super) fn new(mut file: W, store: StoreId) -> io::Result<Self> {
-        file.write_all(MAGIC)?;
+    pub(super) fn new(file: W, store: StoreId) -> io::Result<Self> {
+        Self::with_magic(file, store, MAGIC)
+    }
+
+    pub(super) fn for_whole_store(file: W, store: StoreId) -> io::Result<Self> {
+        Self::with_magic(file, store, MAGIC_3)
+    }
+
+    pub(super) fn file_mut(&mut self) -> &mut W {
+        &mut self.file
+    }
+
+    fn with_magic(mut file: W, store: StoreId, magic: &[u8]) -> io::Result<Self> {
+        file.write_all(magic)?;
         let mut writer = Self { file, checksum: 0 };
         writer.frame(&store.get().to_le_bytes())?;
         Ok(writer)
@@ -48,7 +62,7 @@ impl<W: io::Write> BackupWriter<W> {
         if payload.is_empty() { Ok(()) } else { self.frame(&payload) }
     }
 
-    pub(super) fn finish(mut self, description: Description) -> io::Result<()> {
+    pub(super) fn finish(&mut self, description: Description) -> io::Result<()> {
         self.frame(&[])?;
         self.frame(&description.encode())?;
         self.file.flush()
@@ -66,15 +80,16 @@ pub(super) struct BackupReader<R> {
     file: R,
     checksum: u64,
     store: StoreId,
-    is_format_1: bool,
+    format: u32,
 }
 
 impl<R: Read> BackupReader<R> {
     pub(super) fn new(file: R) -> io::Result<Self> {
-        let mut reader = Self { file, checksum: 0, store: StoreId::new(0), is_format_1: false };
+        let mut reader = Self { file, checksum: 0, store: StoreId::new(0), format: 2 };
         match &reader.bytes(MAGIC.len() as u32)?[..] {
             MAGIC => {}
-            MAGIC_1 => reader.is_format_1 = true,
+            MAGIC_1 => reader.format = 1,
+            MAGIC_3 => reader.format = 3,
             _ => return Err(invalid("it is not a replication backup, or is from a newer version")),
         }
         reader.store = StoreId::new(Reader::new(reader.frame()?).u128().map_err(invalid)?);
@@ -84,8 +99,12 @@ impl<R: Read> BackupReader<R> {
     /// Reads all frames, and returns the description.
     pub(super) fn verify(mut self) -> io::Result<BackupInfo> {
         while self.batch()?.is_some() {}
-        let frame = (!self.is_format_1).then(|| self.frame()).transpose()?;
-        Ok(BackupInfo::new(self.store, frame.map(Description::decode).transpose().map_err(invalid)?))
+        let frame = (self.format > 1).then(|| self.frame()).transpose()?;
+        Ok(BackupInfo::new(
+            self.format,
+            self.store,
+            frame.map(Description::decode).transpose().map_err(invalid)?,
+        ))
     }
 
     /// Returns the next batch, or `None` at the end.
@@ -141,6 +160,7 @@ fn invalid(reason: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::E
 
 const MAGIC: &[u8] = b"quorate replication backup 2\n";
 const MAGIC_1: &[u8] = b"quorate replication backup 1\n";
+const MAGIC_3: &[u8] = b"quorate replication backup 3\n";
 const RECORD: u8 = 1;
 const REMOVAL: u8 = 2;
 const STATE: u8 = 3;

@@ -4,7 +4,7 @@
 //! replication style and two flags (1 byte each). Later versions may append fields.
 
 use std::fs::File;
-use std::io::BufReader;
+use std::io::{self, BufReader};
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
@@ -28,7 +28,7 @@ pub struct BackupInfo {
     pub store: StoreId,
     /// The cluster ID of the node's transport.
     pub cluster: Option<ClusterId>,
-    /// The node that made the backup. No other node starts from it.
+    /// The node that made the backup. No other node starts from it, unless it [has the whole store](Self::is_whole_store).
     pub node: Option<NodeId>,
     /// The node's replication style.
     pub style: Option<Tenant>,
@@ -52,14 +52,33 @@ impl BackupInfo {
         File::open(&path).and_then(verify).map_err(BackupError::file(path.as_ref()))
     }
 
+    /// Like [`read`](Self::read), for a backup that must [have a whole store](Self::is_whole_store).
+    ///
+    /// # Errors
+    ///
+    /// As for `read`. Also if the file has only one node's storage.
+    pub fn read_whole_store(path: impl AsRef<Path>) -> Result<Self, BackupError> {
+        let info = Self::read(&path)?;
+        if info.is_whole_store() {
+            return Ok(info);
+        }
+        let reason = "it has one node's storage instead of a whole store";
+        Err(BackupError::file(path.as_ref())(io::Error::new(io::ErrorKind::InvalidData, reason)))
+    }
+
+    /// Whether the file has all keys of a leaderless store, instead of one node's storage. Any node can start from such a file.
+    pub fn is_whole_store(&self) -> bool {
+        self.format == 3
+    }
+
     /// Whether the node had caught up and all its hints are included. It is `false` in format 1, which does not say.
     pub fn is_complete(&self) -> bool {
         self.was_caught_up == Some(true) && self.has_all_hints == Some(true)
     }
 
-    pub(super) fn new(store: StoreId, description: Option<Description>) -> Self {
+    pub(super) fn new(format: u32, store: StoreId, description: Option<Description>) -> Self {
         Self {
-            format: if description.is_some() { 2 } else { 1 },
+            format,
             store,
             cluster: description.map(|it| it.cluster),
             node: description.map(|it| it.node),

@@ -13,10 +13,16 @@ static SLOTS: [Slot; 256] = [const { OnceLock::new() }; 256];
 
 /// Describes a keyspace by its name, or by its number if the name is unknown.
 pub fn describe(keyspace: KeyspaceId) -> String {
-    match slots_of(keyspace).filter_map(OnceLock::get).find(|(id, _)| *id == keyspace) {
-        Some((_, name)) => format!("keyspace {name:?}"),
+    match name(keyspace) {
+        Some(name) => format!("keyspace {name:?}"),
         None => keyspace.to_string(),
     }
+}
+
+/// The name from which this process has derived the ID.
+pub fn name(keyspace: KeyspaceId) -> Option<&'static str> {
+    let (_, name) = slots_of(keyspace).filter_map(OnceLock::get).find(|(id, _)| *id == keyspace)?;
+    Some(name)
 }
 
 /// Does nothing if the name is too long or its slots are taken.

@@ -19,6 +19,7 @@ fn calls() -> Vec<(Call, &'static str)> {
         ),
         (call(Request::Repair), "03"),
         (call(Request::BackupPart { download: 8, part: 9 }), "04 0800000000000000 0900000000000000"),
+        (call(Request::WholeBackupPart { download: 8, part: 9 }), "06 0800000000000000 0900000000000000"),
     ]
 }
 

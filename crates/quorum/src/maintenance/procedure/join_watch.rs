@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{NodeId, Time};
 
+use super::AUTOMATIC;
 use crate::replication::context::Ctx;
 use crate::replication::membership::Membership;
 use crate::replication::peers::Peers;
@@ -69,7 +70,7 @@ impl JoinWatch {
         let is_any_silent = self.missed.keys().any(|node| !answered.contains(node));
         let polled = if is_any_silent { cx.view.nodes() } else { self.missed.keys().copied().collect() };
         for node in polled.into_iter().filter(|node| !peers.is_older(*node)) {
-            cx.send_control(node, Control::Poll { token: TOKEN, repairs: false });
+            cx.send_control(node, Control::Poll { token: AUTOMATIC, repairs: false });
         }
     }
 }
@@ -84,5 +85,3 @@ pub(crate) fn was_silent(cx: &Ctx, polled: Option<Time>) -> bool {
 const POLL_INTERVALS: u32 = 10;
 /// Half a minute by default, which outlasts an ordinary restart.
 const MISSED_MAX: u32 = 30;
-/// Any report shows that its sender runs, so the polls need no token of their own.
-const TOKEN: u64 = 0;

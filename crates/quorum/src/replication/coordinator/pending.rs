@@ -60,6 +60,8 @@ pub(super) struct Pending {
     pub(super) overtaken: Overtaken,
     /// For an update of a set, map or counter, the replicas that can apply it.
     pub(super) updating: Updating,
+    /// Whether it is a read for a backup, which returns the whole record and changes nothing.
+    pub(super) is_export: bool,
     /// How often it was preempted by a higher ballot.
     pub(super) outbid: u32,
     /// Its entry in the timer queue.
@@ -263,8 +265,8 @@ impl Pending {
         let unanswered = Error::Unanswered { answered: short.have, needed: short.needed };
         let indeterminate = Error::Indeterminate { acked: short.have, needed: short.needed };
         let refusal = self.round.refusal();
-        if self.proposed.is_some() {
-            // The acknowledgements of this round are not those of the proposal.
+        if self.proposed.is_some() || self.updating.unconfirmed.is_some() {
+            // The acknowledgements of this round are not those of the proposal or the update.
             return Error::Indeterminate { acked: 0, needed: short.needed };
         }
         let is_restored = |entry: &Entry| entry.state == State::Refused(Refusal::Restored);

@@ -124,7 +124,7 @@ impl Coordinator {
     /// Enough replicas have answered. Checks that they agree, and that they have what the session has seen.
     fn read_met(&mut self, cx: &mut Ctx, mut pending: Box<Pending>) {
         let Phase::Read { replies, .. } = &pending.phase else { return self.put(pending) };
-        if pending.manner == Manner::Consensus {
+        if pending.manner == Manner::Consensus && !pending.is_export {
             return self.acceptors_read(cx, pending);
         }
         let is_known = |reply: &ReadResult| {
@@ -153,6 +153,15 @@ impl Coordinator {
             };
         }
         let mut found = Merged::of(replies, pending.manner);
+        if pending.is_export {
+            // A restored store has no older copy, which a tombstone would have to hide.
+            let record = (!found.record.holds_nothing()).then_some(found.bytes);
+            return self.finish(cx, pending, Ok(Done::Value(record)));
+        }
+        if let Some(update) = pending.updating.unconfirmed.take() {
+            let result = update.result(&found.record, pending.round.tally.standing().needed);
+            return self.finish(cx, pending, result);
+        }
         if shrink(cx, &pending, &mut found.record) {
             found.encode();
         }

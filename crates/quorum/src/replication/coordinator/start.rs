@@ -37,6 +37,24 @@ impl Coordinator {
         }
     }
 
+    /// Starts a read for a backup. The reply is a [`Done::Value`](crate::types::operation::Done::Value) with the merged records of a quorum.
+    #[cfg(all(feature = "backup", feature = "scan"))]
+    pub(crate) fn export(&mut self, cx: &mut Ctx, peers: &mut Peers, id: OperationId, key: Key) {
+        let action = match cx.manner_of(key.keyspace) {
+            Some(Manner::Register) => Action::ReadRegister,
+            Some(Manner::Consensus) => Action::Change(Change::Read),
+            _ => Action::Read { level: Level::QUORUM },
+        };
+        let operation = Operation { key, action, deadline: Time::MAX, session: None };
+        match self.prepare_operation(cx, peers, id, operation) {
+            Ok(mut pending) => {
+                pending.is_export = true;
+                self.start_read(cx, pending);
+            }
+            Err(error) => cx.outbox.push(Output::Reply { id, result: Err(error.into()) }),
+        }
+    }
+
     /// Validates an operation, and rejects it if too few replicas are available.
     fn prepare_operation(
         &mut self,
@@ -218,6 +236,7 @@ impl Pending {
             maybe_written: false,
             overtaken: Overtaken::default(),
             updating: Default::default(),
+            is_export: false,
             outbid: 0,
             timer: None,
         })

@@ -5,6 +5,7 @@
 //! 2. One replica that has answered applies the update. Unlike a causal write, it goes to no second replica while the first
 //!    may have applied it.
 //! 3. The coordinator sends the resulting record to the other replicas.
+//! 4. If the key has moved away from the applying replica meanwhile, the coordinator [confirms](Coordinator::confirm_update) the update.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::{NodeId, StoreId};
@@ -15,8 +16,8 @@ use crate::replication::context::Ctx;
 use crate::replication::replica::Ticket;
 use crate::types::error::{Error, Refusal};
 use crate::types::message::{Answer, Ask, Reply};
-use crate::types::operation::{Action, Context};
-use crate::types::record::Record;
+use crate::types::operation::{Action, Context, Done};
+use crate::types::record::{Record, Takeover};
 
 /// How far an update has come.
 #[derive(Clone, Debug, Default)]
@@ -24,6 +25,14 @@ pub(super) struct Updating {
     /// The tickets that have not been used. Once the level is met, they are in the order of preference.
     tickets: Vec<(NodeId, Ticket)>,
     applier: Option<Applier>,
+    pub(super) unconfirmed: Option<Box<Unconfirmed>>,
+}
+
+/// An update that has met its level, and that a read must confirm.
+#[derive(Clone, Debug)]
+pub(super) struct Unconfirmed {
+    record: Bytes,
+    done: Done,
 }
 
 /// The replica that was asked to apply the update.
@@ -96,17 +105,53 @@ impl Coordinator {
     }
 
     pub(super) fn update_refused(&mut self, cx: &mut Ctx, mut pending: Box<Pending>, refusal: Refusal) {
+        // The replica remembers these refusals for as long as the ticket is valid, so it applies no copy of the request.
+        let has_moved = matches!(
+            refusal,
+            Refusal::StaleView | Refusal::OwnerBehind | Refusal::StaleRoster | Refusal::NotOwner
+        );
+        pending.maybe_written &= !has_moved;
         // The ticket has expired, so the replica cannot tell whether it has applied a copy of the request.
         pending.maybe_written |= refusal == Refusal::Changed;
         // The replica has refused the only request that was sent, so the update cannot count twice.
         if refusal == Refusal::Damaged && !pending.maybe_written && !pending.updating.tickets.is_empty() {
             return self.ask_to_apply(cx, pending);
         }
-        if pending.maybe_written || refusal.is_final() {
+        if pending.maybe_written || (refusal.is_final() && !has_moved) {
             return self.give_up(cx, pending);
         }
         pending.phase = Phase::Pause { until: cx.now + cx.config.resend_after };
         self.put(pending);
+    }
+
+    /// Reads the key of an update that has [lost its applier](Pending::has_lost_applier).
+    ///
+    /// A compaction without the applier may have read the other replicas before they had the update, and would then drop it.
+    pub(super) fn confirm_update(
+        &mut self,
+        cx: &mut Ctx,
+        mut pending: Box<Pending>,
+        record: Bytes,
+        done: Done,
+    ) {
+        pending.updating.unconfirmed = Some(Box::new(Unconfirmed { record, done }));
+        self.start_read(cx, pending);
+    }
+}
+
+impl Unconfirmed {
+    /// The update is safe if a replica holds it and is still in its generation. A compaction of that generation has then yet to read
+    /// that replica.
+    pub(super) fn result(self, found: &Record, needed: usize) -> Result<Done, Error> {
+        let written = Record::decode(&self.record);
+        let is_safe = match (found, &written) {
+            (Record::Crdt(ours), Ok(written @ Record::Crdt(theirs))) => {
+                let is_held = found.clone().merge(written, Takeover::Whole) == Ok(false);
+                is_held && ours.generation() == theirs.generation()
+            }
+            _ => false,
+        };
+        if is_safe { Ok(self.done) } else { Err(Error::Indeterminate { acked: 0, needed }) }
     }
 }
 
@@ -115,16 +160,10 @@ impl Pending {
         matches!(self.action, Action::Put { .. }) && cx.data_type_of(self.key.keyspace).is_some()
     }
 
-    /// Fails an update whose applier has since left or lost its disk. A compaction without that replica may have passed
-    /// the update's generation, and the other replicas would then acknowledge the record but drop the update.
-    pub(super) fn check_applier(&self, cx: &Ctx) -> Result<(), Error> {
-        match &self.updating.applier {
-            Some(Applier { node, store })
-                if !self.owners.has_current(*node) || cx.roster.known(*node) != *store =>
-            {
-                Err(Error::Indeterminate { acked: 0, needed: self.round.tally.standing().needed })
-            }
-            _ => Ok(()),
-        }
+    /// Whether the replica that has applied this update has since left the key's replicas, or has lost its disk.
+    pub(super) fn has_lost_applier(&self, cx: &Ctx) -> bool {
+        self.updating.applier.as_ref().is_some_and(|Applier { node, store }| {
+            !self.owners.has_current(*node) || cx.roster.known(*node) != *store
+        })
     }
 }

@@ -140,9 +140,6 @@ impl Coordinator {
             pending.sloppy.is_some() || pending.round.tally.is_met(),
             "a strict write needs its level"
         );
-        if let Err(error) = pending.check_applier(cx) {
-            return self.finish(cx, pending, Err(error));
-        }
         let owners = pending.owners.sets().flatten().map(|member| member.node);
         let mut lacking: Vec<NodeId> = owners.filter(|node| !pending.round.tally.has(*node)).collect();
         lacking.sort_unstable();
@@ -165,6 +162,7 @@ impl Coordinator {
             let sent_at = pending.round.entries.iter().map(|entry| entry.asked).min().unwrap_or(cx.now);
             let number = pending.number;
             let key = pending.key.clone();
+            let record = record.clone();
             self.effects.push_back(Effect::HandOff(PartialWrite { number, key, record, lacking, sent_at }));
         }
         let done = match (&pending.action, pending.sloppy) {
@@ -172,6 +170,9 @@ impl Coordinator {
             (_, Some(_)) => Done::WrittenSloppy { owners: acked, hinted: pending.fallbacks.len(), context },
             (_, None) => Done::Written { acked, context },
         };
+        if pending.has_lost_applier(cx) {
+            return self.confirm_update(cx, pending, record, done);
+        }
         self.finish(cx, pending, Ok(done));
     }
 }

@@ -54,7 +54,12 @@ impl Connection {
             let failed = match self.nodes.transport.call(node, message).await {
                 Ok(response) => match Response::decode(response).map_err(malformed)? {
                     Response::Failed { fault, session } => {
-                        declined.push(node);
+                        if fault == Fault::NotRunning {
+                            // The call waits for another node, or for this one's restart.
+                            self.nodes.failed(node);
+                        } else {
+                            declined.push(node);
+                        }
                         let is_final = !fault.depends_on_node();
                         let failed = Failed { error: to_error(fault, node, needed), session };
                         if is_final {

@@ -226,7 +226,7 @@ impl State {
 
 impl Node {
     fn is_usable(&self, now: Instant) -> bool {
-        self.answered.is_some_and(|answered| now < answered + 2 * PROBE_INTERVAL)
+        self.answered.is_some_and(|answered| now < answered + PROBE_LIFE)
     }
 }
 
@@ -254,6 +254,8 @@ impl From<AddressError> for Failure {
 const NO_STORE: &str =
     "it serves no clients; it has not started its leaderless store, or runs release 0.1.3 or older";
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a client sends to a node after the node has answered its probe. A draining node relies on it, so it must not grow.
+pub(crate) const PROBE_LIFE: Duration = Duration::from_secs(2);
 /// The interval of probes while no node answers.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(200);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);

@@ -78,6 +78,8 @@ pub(crate) struct Report {
     pub(crate) lost: Vec<Key>,
     /// Keys whose corrupt records the repair could not refetch, or whose timestamps it does not trust.
     pub(crate) unrepairable: Vec<Key>,
+    /// The peers that its autopilot has heard from recently. An empty list is omitted, as up to release 0.1.4.
+    pub(crate) live: Vec<NodeId>,
 }
 
 impl Report {
@@ -124,6 +126,9 @@ impl Control {
                 put_nodes(out, &report.lacks);
                 put_list(out, &report.lost, put_key);
                 put_list(out, &report.unrepairable, put_key);
+                if !report.live.is_empty() {
+                    put_nodes(out, &report.live);
+                }
             }
             Self::Seek(addresses) => {
                 out.put_u8(SEEK);
@@ -158,6 +163,7 @@ impl Control {
                 lacks: read_nodes(reader)?,
                 lost: if reader.is_empty() { Vec::new() } else { reader.list(read_key)? },
                 unrepairable: if reader.is_empty() { Vec::new() } else { reader.list(read_key)? },
+                live: if reader.is_empty() { Vec::new() } else { read_nodes(reader)? },
             }),
             SEEK => Self::Seek(Addresses::decode(reader)?),
             FOUND => Self::Found(

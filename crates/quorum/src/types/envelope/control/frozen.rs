@@ -65,6 +65,11 @@ fn losses_polls_and_reports_are_frozen() {
         (Control::Poll { token: 2, repairs: false }, "04 0200000000000000 00"),
         (Control::Poll { token: 2, repairs: true }, "04 0200000000000000 01"),
         (
+            Control::Report(Report { live: vec![NodeId::new(7)], ..report() }),
+            "05 0100000000000000 01 00 01 0200000000000000 0300000000000000 00000000 00000000 00000000 \
+             01000000 0700000000000000",
+        ),
+        (
             Control::Report(report()),
             "05 0100000000000000 01 00 01 0200000000000000 0300000000000000 \
              00000000 00000000 00000000",
@@ -136,6 +141,7 @@ fn report() -> Report {
         lacks: Vec::new(),
         lost: Vec::new(),
         unrepairable: Vec::new(),
+        live: Vec::new(),
     }
 }
 

@@ -1,0 +1,147 @@
+//! Backs the whole store up into one file: lists its keys page by page, and reads each key's record from a quorum.
+
+use std::collections::VecDeque;
+use std::path::Path;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::try_join_all;
+use quorate_core::Time;
+use quorate_storage::backup::{BackupError, BackupInfo};
+use quorate_storage::internal::checksum::Location;
+use quorate_storage::internal::{WholeEncoder, WholeFile, keyspace_names};
+use quorate_storage::{Key, Write};
+
+use super::commands::Command;
+use super::host::Request;
+use super::{Store, StoreError};
+use crate::node::export::Contents;
+use crate::types::io::STATE_CATALOG;
+use crate::types::level::Level;
+use crate::types::operation::Done;
+use crate::types::record::Stored;
+
+impl Store {
+    /// Writes all keys of the store to one new file, while the store keeps serving. Call it on any one node.
+    ///
+    /// The file has each write that was acknowledged at [`Level::QUORUM`] before the call. It is no snapshot: a later write may be in it
+    /// or not. The call reads each key from a quorum, 64 keys at a time, so it works while a minority of the replicas is down. It leaves out
+    /// a keyspace that too few members have for a quorum, as during an upgrade that adds one.
+    ///
+    /// [`restore`](quorate_storage::backup::restore) loads the file into the empty storage of **one** node, with any ID. Start that
+    /// node with a seed or [`Config::single_node`](crate::Config::single_node). It is the only member of a new store, which the other
+    /// nodes then join.
+    ///
+    /// ```
+    #[doc = include_str!("doctest_setup.txt")]
+    /// # let directory = tempfile::tempdir()?;
+    /// let file = directory.path().join("users.backup");
+    /// assert!(store.backup_whole_store(&file).await?.is_whole_store());
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future deletes the unfinished file.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file exists or cannot be written, the node stops, or a key has no quorum for
+    /// [`Config::operation_max`](crate::Config::operation_max).
+    #[doc(alias("dump", "export"))]
+    pub async fn backup_whole_store(&self, path: impl AsRef<Path>) -> Result<BackupInfo, BackupError> {
+        let mut file = WholeFile::create(path.as_ref()).await?;
+        let mut export = Export::start(self.clone()).await?;
+        while let Some(part) = export.next_part().await? {
+            file.append(part).await?;
+        }
+        file.finish().await
+    }
+
+    /// Returns the write that restores a key, unless the key has no value.
+    async fn export(&self, key: Key) -> Result<Option<Write>, BackupError> {
+        if self.0.gate.is_closed() {
+            return Err(BackupError::NotRunning);
+        }
+        let failed = |error| unavailable(&key, error);
+        let answer = self.0.driver.call(|reply| Request::Export { key: key.clone(), reply }).await;
+        let result = answer.map_err(|error| failed(StoreError::unanswered(error)))?;
+        let success = result.map_err(|failure| failed(failure.error.into()))?;
+        let Done::Value(Some(record)) = success.done else { return Ok(None) };
+        // The write time is unknown, because it belongs to a replica.
+        let record = Stored::encode(&record, 0, (&key).into());
+        Ok(Some(Write::Record { key, record: Some(record) }))
+    }
+}
+
+/// A backup in progress.
+pub(crate) struct Export {
+    store: Store,
+    /// `None` once the last part has been returned.
+    encoder: Option<WholeEncoder>,
+    began: Duration,
+    /// The file's only metadata entry, until it is written.
+    catalog: Option<Write>,
+    /// The keys that have been listed and not read yet.
+    listed: VecDeque<Key>,
+    /// Where the listing of each unfinished keyspace continues.
+    unlisted: VecDeque<Key>,
+}
+
+impl Export {
+    pub(crate) async fn start(store: Store) -> Result<Self, BackupError> {
+        let contents = store.command(|reply| Command::BackupContents { reply }).await;
+        let Contents { catalog, time } = contents.map_err(|_| BackupError::NotRunning)?;
+        let value = Location::from(STATE_CATALOG).protect(&catalog.encode());
+        Ok(Self {
+            encoder: Some(WholeEncoder::new(store.status().store)),
+            began: time.unwrap_or(Time::ZERO).since(Time::ZERO),
+            catalog: Some(Write::State { name: STATE_CATALOG, value }),
+            listed: VecDeque::new(),
+            unlisted: catalog.0.iter().map(|listed| Key::new(listed.keyspace, Bytes::new())).collect(),
+            store,
+        })
+    }
+
+    /// Returns the next bytes of the file, which may be none, or `None` after its end.
+    pub(crate) async fn next_part(&mut self) -> Result<Option<Bytes>, BackupError> {
+        let batch = self.next_batch().await?;
+        match (batch, &mut self.encoder) {
+            (Some(batch), Some(encoder)) => encoder.batch(&batch).map(Some),
+            _ => Ok(self.encoder.take().map(|encoder| encoder.finish(self.store.0.source.local, self.began))),
+        }
+    }
+
+    async fn next_batch(&mut self) -> Result<Option<Vec<Write>>, BackupError> {
+        if let Some(catalog) = self.catalog.take() {
+            return Ok(Some(vec![catalog]));
+        }
+        if self.listed.is_empty() {
+            let Some(from) = self.unlisted.pop_front() else { return Ok(None) };
+            let listing =
+                self.store.list(from.clone(), LISTED_MAX, Level::QUORUM, self.store.0.operation_max);
+            let (keys, next) = listing.await.map_err(|error| unavailable(&from, error))?;
+            self.listed.extend(keys.into_iter().map(|key| Key::new(from.keyspace, key)));
+            if let Some(next) = next {
+                self.unlisted.push_front(Key::new(from.keyspace, next));
+            }
+        }
+        let keys = self.listed.drain(..self.listed.len().min(READS_MAX));
+        let reads = Vec::from_iter(keys.map(|key| self.store.export(key)));
+        Ok(Some(try_join_all(reads).await?.into_iter().flatten().collect()))
+    }
+}
+
+fn unavailable(key: &Key, error: StoreError) -> BackupError {
+    match error {
+        StoreError::NotRunning | StoreError::Stopped => BackupError::NotRunning,
+        error => {
+            let keyspace = keyspace_names::describe(key.keyspace);
+            BackupError::Unavailable(format!("{keyspace} cannot be read from a quorum: {error}"))
+        }
+    }
+}
+
+const LISTED_MAX: usize = 1000;
+/// With the size of a record, it bounds the memory of a backup.
+const READS_MAX: usize = 64;
