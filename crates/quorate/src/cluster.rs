@@ -62,6 +62,9 @@ pub use self::backups::{Backup, Backups};
 pub use self::client::Client;
 pub use self::config::Config;
 pub use self::error::Error;
+#[cfg(feature = "redb")]
+#[cfg_attr(docsrs, doc(cfg(feature = "redb")))]
+pub use self::kinds::leaderless::QuorumSettings;
 pub use self::node::Cluster;
 pub use self::registry::{Event, ServiceStatus, Status};
 #[cfg(feature = "cluster-testing")]

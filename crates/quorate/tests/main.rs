@@ -5,6 +5,7 @@ mod backups;
 mod config;
 mod embedding;
 mod fixture;
+mod leaderless;
 mod leaderless_client;
 mod networks;
 mod procedures;

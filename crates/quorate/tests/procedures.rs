@@ -254,7 +254,7 @@ async fn a_sharded_service_and_a_leaderless_store_are_restored_and_do_not_start_
         sleep(MINUTE).await;
         (config.node, config.await_restore) = (Some(ids[number]), true);
         let empty = deployment.start(config.clone()).await;
-        assert!(matches!(empty.quorum("users", []).await, Err(Error::Config(_))));
+        assert!(tokio::time::timeout(MINUTE, empty.quorum("users", [])).await.is_err());
         deployment.stop(&Node { cluster: empty, users: None }).await;
         let file = config.directory.join("users.quorum.redb");
         fs::remove_file(&file).unwrap();
@@ -275,7 +275,7 @@ async fn a_sharded_service_and_a_leaderless_store_are_restored_and_do_not_start_
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leaderless_store_with_one_replica_neither_grows_nor_is_set_aside() {
+async fn a_leaderless_store_with_one_replica_starts_with_a_higher_size_and_is_not_set_aside() {
     let deployment = Deployment::new();
     deployment.network.set_seed("memory:seed", ["memory:host-0"]);
     let mut config = deployment.config(0);
@@ -288,8 +288,8 @@ async fn a_leaderless_store_with_one_replica_neither_grows_nor_is_set_aside() {
     let node = deployment.node(config, "shards users").await;
     node.users.as_ref().unwrap().last_writer(USERS).unwrap().put("key", CANARY).await.unwrap();
     deployment.stop(&node).await;
-    let error = deployment.try_node(deployment.config(0), "users").await.err().unwrap();
-    assert!(matches!(&error, Error::Config(error) if error.field() == "size"), "{error}");
+    let with_higher_size = deployment.node(deployment.config(0), "users").await;
+    deployment.stop(&with_higher_size).await;
     deployment.network.crash(node.cluster.node_id());
     sleep(MINUTE).await;
     assert!(damage(&deployment.path("0/users.quorum.redb")) > 0);

@@ -9,7 +9,7 @@ mod raft;
 mod sharded;
 
 #[cfg(feature = "redb")]
-mod leaderless;
+pub(super) mod leaderless;
 
 #[cfg(feature = "discovery")]
 mod discovery;

@@ -1,0 +1,102 @@
+//! The life cycle of a running leaderless store.
+
+use std::path::Path;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use quorate_core::NodeId;
+use quorate_driver::handle::{Stop, Unhealthy, UnsafeToStop};
+use quorate_replication::quorum::procedure::ProcedureError;
+use quorate_replication::quorum::{Store, View};
+use tokio::time::timeout;
+
+use crate::cluster::error::BoxError;
+use crate::cluster::service::{History, Service};
+use crate::cluster::{Handle, Replicated};
+
+pub(super) struct Leaderless {
+    pub(super) store: Store,
+    pub(super) node: NodeId,
+    pub(super) size: usize,
+}
+
+impl Leaderless {
+    /// Whether some keys would lack a quorum without this node, even if all other members are up.
+    fn is_needed(&self, view: &View) -> bool {
+        view.is_member(self.node)
+            && view.members.len().min(view.replicas.into()) < FAULT_TOLERANT_REPLICAS_MIN
+    }
+
+    /// Whether `size` members remain without this node, after the change in progress.
+    fn may_leave(&self, view: &View) -> bool {
+        let members = view.next.as_ref().unwrap_or(&view.members);
+        members.iter().filter(|member| member.node != self.node).count() >= self.size
+    }
+}
+
+#[async_trait]
+impl Service for Leaderless {
+    fn has_data(&self) -> bool {
+        self.store.view().is_member(self.node)
+    }
+
+    fn health(&self) -> Result<(), Unhealthy> {
+        self.store.health()
+    }
+
+    async fn members(&self) -> Result<Vec<NodeId>, BoxError> {
+        Ok(self.store.view().nodes())
+    }
+
+    async fn can_outlast_stop(&self) -> bool {
+        let view = self.store.view();
+        !self.is_needed(&view) || self.may_leave(&view)
+    }
+
+    /// The node leaves the store, and joins it again at its next start.
+    async fn hand_over(&self) {
+        let view = self.store.view();
+        if !self.is_needed(&view) || !self.may_leave(&view) {
+            return;
+        }
+        // The members complete a change that they have agreed on, so the caller can check its own deadline meanwhile.
+        match timeout(HAND_OVER_TIMEOUT, self.store.remove_node(self.node)).await {
+            Ok(Ok(_)) => tracing::info!("gave this node's keys to the other members, before a stop"),
+            Ok(Err(error)) => tracing::warn!(%error, "cannot give this node's keys to the other members"),
+            Err(_) => tracing::warn!("the other members have not taken this node's keys yet"),
+        }
+    }
+
+    async fn reserve_stop(&self, time: Duration) -> Result<(), UnsafeToStop> {
+        self.store.reserve_stop(time).await
+    }
+
+    async fn drain(&self) {
+        self.store.drain().await;
+    }
+
+    async fn shutdown(&self) -> Stop {
+        Handle::shutdown(&self.store).await
+    }
+
+    async fn remove_member(&self, node: NodeId) -> Result<(), BoxError> {
+        match self.store.remove_node(node).await {
+            Ok(_) | Err(ProcedureError::UnknownNode { .. }) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    async fn back_up(&self, file: &Path, _: History) -> Result<(), BoxError> {
+        self.store.backup_whole_store(file).await?;
+        Ok(())
+    }
+
+    async fn verify(&self) -> Result<(), BoxError> {
+        self.store.verify().await?;
+        Ok(())
+    }
+}
+
+/// The fewest replicas that have a quorum without one of them.
+const FAULT_TOLERANT_REPLICAS_MIN: usize = 3;
+const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);
