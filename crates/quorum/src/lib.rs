@@ -3,6 +3,7 @@
 #![cfg_attr(not(feature = "analysis"), doc = "[`Levels`]: #features")]
 #![cfg_attr(not(feature = "backup"), doc = "[`storage::backup`]: #features")]
 #![cfg_attr(not(feature = "backup"), doc = "[`Store::backup`]: #features")]
+#![cfg_attr(not(all(feature = "backup", feature = "scan")), doc = "[`Store::backup_whole_store`]: #features")]
 #![cfg_attr(not(feature = "consensus"), doc = "[`Consensus`]: #features")]
 #![cfg_attr(not(feature = "failure-detector"), doc = "[`Builder::failure_detector`]: #features")]
 #![cfg_attr(not(feature = "procedures"), doc = "[`Builder::seed`]: #features")]
@@ -51,6 +52,7 @@
 //! [`Store`]: Store
 //! [`Store::add_node`]: Store::add_node
 //! [`Store::backup`]: Store::backup
+//! [`Store::backup_whole_store`]: Store::backup_whole_store
 //! [`Store::change`]: Store::change
 //! [`Store::ready`]: Store::ready
 //! [`Store::remove_node`]: Store::remove_node
