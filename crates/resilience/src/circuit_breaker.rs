@@ -227,8 +227,7 @@ impl Breaker {
     /// let permit = breaker.acquire(SystemClock.now())?;
     /// match fetch_status() {
     ///     500.. => permit.failure(SystemClock.now()),
-    ///     400..500 => permit.ignore(), // The caller's mistake says nothing about the server.
-    ///     _ => permit.success(SystemClock.now()),
+    ///     _ => permit.success(SystemClock.now()), // 404 is an answer too.
     /// }
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```

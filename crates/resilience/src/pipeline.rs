@@ -170,15 +170,18 @@ pub enum Verdict {
     Success,
     /// The server or network failed. Circuit breakers count this, even if it is [`Failure::permanent`].
     Failure(Failure),
-    /// The result says nothing about server health.
+    /// An answer that is neither a success nor a failure of the server.
     ///
     /// Superseded by [`Verdict::IGNORE`], which is the same value.
     Neither,
 }
 
 impl Verdict {
-    /// The result says nothing about server health: for example a bad request, not found or permission denied. It is
-    /// returned without a retry and is not counted. This constant can be used in patterns.
+    /// An answer that is no failure of the server, such as a bad request, not found or permission denied. This constant can
+    /// be used in patterns.
+    ///
+    /// It is returned without a retry. Circuit breakers and client-side throttles count it as a success, because
+    /// the server has answered. Adaptive limits and timeouts do not sample it, because such an answer may take less work.
     pub const IGNORE: Self = Self::Neither;
 }
 

@@ -32,15 +32,27 @@ async fn failures_open_it_and_a_rejected_call_is_not_started() {
 }
 
 #[tokio::test]
-async fn the_callers_own_errors_are_not_counted() {
+async fn an_answer_that_is_no_failure_counts_as_a_success() {
     let breaker = breaker();
     let clock = clock();
-    for status in [404, 404, 404, 503, 503] {
+    for status in [404, 404, 404, 503] {
         assert_eq!(breaker.state(clock.now()), BreakerState::Closed);
         let call = breaker.call_async_with(&clock, || ready(Err::<(), u16>(status)), |status| *status >= 500);
         assert_eq!(call.await, Ok(Err(status)));
     }
     assert_eq!(breaker.state(clock.now()), BreakerState::Open);
+}
+
+#[tokio::test]
+async fn rare_timeouts_among_answers_of_not_found_do_not_open_it() {
+    let breaker = Breaker::new(BreakerConfig::default()).unwrap();
+    let clock = clock();
+    for number in 0..20_000 {
+        let status = if number % 400 == 0 { 504 } else { 404 };
+        let call = breaker.call_async_with(&clock, || ready(Err::<(), u16>(status)), |status| *status >= 500);
+        assert_eq!(call.await, Ok(Err(status)));
+        clock.advance(SECOND / 2000);
+    }
 }
 
 #[tokio::test]

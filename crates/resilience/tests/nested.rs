@@ -100,9 +100,9 @@ fn a_short_deadline_honoured_inside_opens_no_outer_breaker() {
 }
 
 #[test]
-fn errors_ignored_inside_are_ignored_outside() {
+fn answers_that_are_no_failures_inside_are_successes_outside() {
     let seen = [false, true].map(|is_nested| breaker_after(is_nested, Verdict::Neither));
-    assert_eq!(seen, [(BreakerState::Closed, 0); 2]);
+    assert_eq!(seen, [(BreakerState::Closed, 30); 2]);
 }
 
 #[test]

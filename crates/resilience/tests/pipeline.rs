@@ -144,7 +144,7 @@ fn local_rejections_are_neither_retried_nor_counted_by_the_breaker() {
 }
 
 #[test]
-fn an_answer_that_is_no_success_counts_for_nothing() {
+fn an_answer_that_is_no_failure_is_a_success_for_the_breaker() {
     let clock = clock();
     let breaker = breaker();
     let policy = pipeline(&clock, Stages::new().retry(retry(9)).breaker(breaker.clone()));
@@ -152,8 +152,9 @@ fn an_answer_that_is_no_success_counts_for_nothing() {
         let call =
             policy.call(|_| ready(Err::<(), _>("not found"))).judged(|_: &Result<(), &str>| Verdict::Neither);
         assert_eq!(run(&clock, call).expect_err("it isn't there").attempts(), 1);
+        let counts = breaker.counts(clock.now());
+        assert_eq!((counts.total > 0, counts.failed), (true, 0));
     }
-    assert_eq!(breaker.counts(clock.now()).total, 0);
 }
 
 #[test]

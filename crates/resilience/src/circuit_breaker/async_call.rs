@@ -41,7 +41,7 @@ impl Breaker {
     }
 
     /// Like [`call_async`](Self::call_async), but only the errors that `is_failure` accepts count as failures. The other
-    /// errors are not counted at all.
+    /// errors, such as "not found", are answers of the server and count as successes.
     ///
     /// ```
     /// # async fn fetch_user(_id: u64) -> io::Result<String> { Ok("Ada".into()) }
@@ -70,9 +70,8 @@ impl Breaker {
         let permit = self.acquire(clock.now())?;
         let result = call().await;
         match result.as_ref().map_err(is_failure) {
-            Ok(_) => permit.success(clock.now()),
+            Ok(_) | Err(false) => permit.success(clock.now()),
             Err(true) => permit.failure(clock.now()),
-            Err(false) => permit.ignore(),
         }
         Ok(result)
     }

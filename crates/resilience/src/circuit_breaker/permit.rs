@@ -29,13 +29,15 @@ impl<B: Deref<Target = Breaker>> BreakerPermit<B> {
         self.end(now, false);
     }
 
-    /// Records a failure of the server. For an invalid request, use [`ignore`](Self::ignore).
+    /// Records a failure of the server. For an answer such as "not found", use [`success`](Self::success).
     #[inline]
     pub fn failure(self, now: Time) {
         self.end(now, true);
     }
 
-    /// Releases the permit without recording a result.
+    /// Releases the permit without recording a result, for a call that did not reach the server.
+    ///
+    /// Do not use it for the server's answers. If most calls are left out, a few failures open the breaker.
     pub fn ignore(self) {}
 
     /// Returns when the permit was acquired.

@@ -92,6 +92,10 @@ impl Gate for CubicLimiter {
         }
     }
 
+    fn measures_failure_rate(&self) -> bool {
+        true
+    }
+
     fn kind(&self) -> GateKind {
         GateKind::Limiter
     }

@@ -20,4 +20,8 @@ impl Gate for Admission {
             Ended::Abandoned | Ended::NotStarted => {}
         }
     }
+
+    fn measures_failure_rate(&self) -> bool {
+        true
+    }
 }

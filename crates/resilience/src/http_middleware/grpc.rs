@@ -13,7 +13,7 @@ use crate::{CallError, CallErrorKind, Failure, Judge, Verdict};
 /// A result classifier for the methods of a generated tonic client, for [`Call::classify_with`](crate::Call::classify_with).
 ///
 /// It classifies the server's status as [`ByStatus`](super::ByStatus) does, and obeys `grpc-retry-pushback-ms`. So
-/// `NOT_FOUND` is neither retried nor counted by a circuit breaker. A broken connection is a transient failure. A
+/// `NOT_FOUND` is not retried, and is a success for a circuit breaker. A broken connection is a transient failure. A
 /// failure to connect is not done, so it is retried even if the pipeline is not idempotent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ByGrpcStatus;

@@ -8,7 +8,7 @@ use crate::{Judge, Rejected, Verdict};
 /// A result classifier for a layer around a server's own handlers. [`LoadShedLayer`](super::LoadShedLayer) uses it.
 ///
 /// One client must not lower an adaptive limit or open a circuit breaker for all. So it differs from [`ByStatus`] in
-/// not counting these responses:
+/// not counting these responses as failures:
 ///
 /// - any 4xx, including 408 and 429;
 /// - gRPC `RESOURCE_EXHAUSTED`, a user's quota, and `DEADLINE_EXCEEDED`, which depends on the client's deadline;

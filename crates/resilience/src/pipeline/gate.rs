@@ -123,6 +123,12 @@ pub trait Gate: Send + Sync + 'static {
         GateKind::Other
     }
 
+    /// Whether an answer that is not a failure is reported as a success. It is not part of the API.
+    #[doc(hidden)]
+    fn measures_failure_rate(&self) -> bool {
+        self.kind() == GateKind::Breaker
+    }
+
     /// Returns the address of the underlying policy, used to detect
     /// [`StageError::SameGateTwice`](crate::StageError::SameGateTwice). Wrappers should override it.
     fn place(&self) -> *const () {
@@ -169,7 +175,7 @@ pub enum Turn {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 #[non_exhaustive]
 pub enum Ended {
-    /// The call succeeded.
+    /// The call succeeded. For a [`GateKind::Breaker`], this includes [`Verdict::IGNORE`](crate::Verdict::IGNORE).
     Success,
     /// The server or network failed.
     Failure,
@@ -177,13 +183,14 @@ pub enum Ended {
     Overload,
     /// The call timed out.
     TimedOut,
-    /// The call was cancelled, lost to a hedge, or had a result that says nothing about server health.
+    /// The call was cancelled, lost to a hedge, or was classified as [`Verdict::IGNORE`](crate::Verdict::IGNORE).
     Abandoned,
     /// The call did not start: it was rejected by a later stage, expired or was cancelled first.
     NotStarted,
 }
 
-/// Failures, overload rejections and timeouts count as failed. Abandoned and unstarted calls are not counted.
+/// Failures, overload rejections and timeouts count as failed, and any other result as a success. Cancelled and unstarted
+/// calls are not counted.
 impl Gate for Breaker {
     fn enter(&self, now: Time) -> Result<Pass, Rejected> {
         Ok(Pass { ticket: self.admit_without_permit(now)?.into(), wait: Duration::ZERO })

@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_core::Time;
 
 use super::plan::{GATES_MAX, GateStage, Level};
-use super::{Ended, gate::Pass, gate::Turn};
+use super::{Ended, Gate, Pass, Turn};
 use crate::{Caller, Rejected, RejectedBy};
 
 /// Progress through one level's gates. It is kept small because futures are moved before polling.
@@ -225,17 +225,27 @@ impl Passage {
         }
     }
 
+    /// Like [`leave`](Self::leave) for a call whose result is not a failure.
+    #[inline]
+    pub(super) fn leave_answered(&mut self, level: &Level, now: Time, ended: Ended) {
+        for index in (0..usize::from(std::mem::take(&mut self.passed))).rev() {
+            let gate = &*level.gates[index].gate;
+            gate.leave(self.tickets[index], self.began, now, ending_of_answer(gate, ended));
+        }
+    }
+
     /// Like [`leave`](Self::leave) for an admitted call, but moves the passes that gates keep to `kept`.
     #[cfg(feature = "http")]
     pub(super) fn leave_keeping(
         &mut self,
         level: &Level,
         now: Time,
-        ended: Ended,
+        ending: impl Fn(&dyn Gate) -> Ended,
         kept: &mut super::kept::KeptPasses,
     ) {
         for index in (0..usize::from(std::mem::take(&mut self.passed))).rev() {
-            kept.offer(&level.gates[index].gate, self.tickets[index], self.began, now, ended);
+            let gate = &level.gates[index].gate;
+            kept.offer(gate, self.tickets[index], self.began, now, ending(&**gate));
         }
     }
 
@@ -251,4 +261,11 @@ impl Passage {
     pub(super) fn end(&self) -> Time {
         self.end
     }
+}
+
+/// What `gate` is told about a result that is not a failure. `ended` is [`Ended::Abandoned`] for an answer such as "not found".
+#[inline]
+pub(super) fn ending_of_answer(gate: &dyn Gate, ended: Ended) -> Ended {
+    // Without those answers, a few failures would be all that a failure rate is made of.
+    if ended == Ended::Abandoned && gate.measures_failure_rate() { Ended::Success } else { ended }
 }

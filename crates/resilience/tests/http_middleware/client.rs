@@ -109,7 +109,7 @@ async fn bad_requests_do_not_open_the_breaker_that_all_methods_share() {
     let server =
         service_fn(async |request: Request<u16>| Ok::<_, Infallible>(response(*request.body(), &[])));
     let client = ClientLayer::with_stages(Stages::new().breaker(breaker)).unwrap().layer(server);
-    for status in [400, 401, 404, 501].repeat(20).into_iter().chain([500; 20]) {
+    for status in [400, 401, 404, 501].repeat(20).into_iter().chain([500; 80]) {
         assert!(client.clone().oneshot(Request::post("/").body(status).unwrap()).await.is_ok());
     }
     assert!(client.oneshot(Request::new(200)).await.unwrap_err().rejected().is_some());

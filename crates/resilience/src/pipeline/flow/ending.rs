@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use quorate_core::Time;
 
+#[cfg(feature = "http")]
+use super::super::passage::ending_of_answer;
 use super::super::plan::{ATTEMPT, CALL, REQUEST};
 use super::super::{CallError, CallErrorKind, Ended, Pipeline, Verdict};
 use super::{AttemptFailure, Endings, Flow, Next, State};
@@ -101,10 +103,11 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         if self.kept.is_some() {
             self.keep_passes(hedge, now, ended);
         }
-        self.leave_request(hedge, now, ended);
+        let request = hedge.map_or(&mut self.request, |index| &mut self.hedges[index]);
+        request.leave_answered(&self.plan.levels[REQUEST], now, ended);
         self.leave_other_requests(now, Ended::Abandoned);
-        self.attempt.leave(&self.plan.levels[ATTEMPT], now, ended);
-        self.call.leave(&self.plan.levels[CALL], now, ended);
+        self.attempt.leave_answered(&self.plan.levels[ATTEMPT], now, ended);
+        self.call.leave_answered(&self.plan.levels[CALL], now, ended);
         self.state = State::Finished;
         self.emit(EventKind::Succeeded { attempts: self.retry.made, hedged: hedge.is_some() });
         result.map_err(|error| {
@@ -120,7 +123,7 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         let Some(kept) = &mut self.kept else { return };
         let request = hedge.map_or(&mut self.request, |index| &mut self.hedges[index]);
         for (level, passage) in [(REQUEST, request), (ATTEMPT, &mut self.attempt), (CALL, &mut self.call)] {
-            passage.leave_keeping(&self.plan.levels[level], now, ended, kept);
+            passage.leave_keeping(&self.plan.levels[level], now, |gate| ending_of_answer(gate, ended), kept);
         }
     }
 
@@ -189,7 +192,7 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         let ended = if unused { Ended::Abandoned } else { endings[CALL] };
         #[cfg(feature = "http")]
         if let (Some(kept), AttemptFailure::Failed(Ok(_))) = (&mut self.kept, &tried) {
-            self.call.leave_keeping(&self.plan.levels[CALL], now, ended, kept);
+            self.call.leave_keeping(&self.plan.levels[CALL], now, |_| ended, kept);
         }
         self.call.leave(&self.plan.levels[CALL], now, ended);
         self.state = State::Finished;
