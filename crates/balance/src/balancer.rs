@@ -372,6 +372,25 @@ impl<T> Balancer<T> {
         attempt.assign(self.shared.erased.clone(), backend);
     }
 
+    /// Adds the ejected and unhealthy backends to `tried`, so that a hedge does not go to them.
+    pub(crate) fn exclude_out_of_service(&self, tried: &mut Tried) {
+        for id in self.shared.registry().out_of_service() {
+            tried.insert(id);
+        }
+    }
+
+    /// Picks a backend that is in service, whether or not the request has been sent to it.
+    pub(crate) fn pick_in_service(&self) -> Result<Pick<T>, NoBackend> {
+        let mut excluded = Tried::new();
+        self.exclude_out_of_service(&mut excluded);
+        self.choose(&excluded)
+    }
+
+    #[cfg(feature = "http")]
+    pub(crate) fn is_outage(&self) -> bool {
+        self.shared.registry().is_outage(self.shared.clock.now(), &self.shared.config)
+    }
+
     #[cfg(feature = "client")]
     pub(crate) fn len(&self) -> usize {
         self.shared.routes.load().backends

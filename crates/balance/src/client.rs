@@ -56,8 +56,8 @@ type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 ///
 /// - An idempotent request is retried after an error, a timeout or a transient status, on another backend if there is
 ///   one. Any other request is retried only with proof that it was not sent.
-/// - If an idempotent request is slow, another attempt starts beside it, and the first response wins. See
-///   [timeouts and retries](crate::manual::client#timeouts-and-retries).
+/// - If an idempotent request is slow, another attempt starts beside it. That [hedge](crate::manual::client#hedges) ends the
+///   call only with a success, or for a read with any answer that is not a failure.
 /// - When retries stop, the last response is returned as `Ok`, whatever its status.
 /// - A request counts as in flight until its response body ends or is dropped.
 ///

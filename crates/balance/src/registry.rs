@@ -146,6 +146,28 @@ impl<T> Registry<T> {
         target
     }
 
+    /// Whether any backend may get a hedge.
+    pub(crate) fn has_in_service(&self) -> bool {
+        self.entries.values().any(Entry::is_in_service)
+    }
+
+    /// The backends that may get no hedge. The routes can still use them, if too few others are left.
+    #[cfg(feature = "tower")]
+    pub(crate) fn out_of_service(&self) -> impl Iterator<Item = NodeId> {
+        self.entries.values().filter(|entry| !entry.is_in_service()).map(|entry| entry.slot.id)
+    }
+
+    /// Whether no backend serves. The cap on ejections leaves backends in service that keep failing, so those do not count.
+    pub(crate) fn is_outage(&mut self, now: Time, config: &Config) -> bool {
+        for entry in self.entries.values_mut().filter(|entry| entry.is_in_service()) {
+            entry.report_successes(&mut self.health, now, config);
+            if entry.results.failures_in_a_row < route::OUTAGE_FAILURES {
+                return false;
+            }
+        }
+        true
+    }
+
     /// Records an error that is no reason for an ejection. It cannot change the routes.
     pub(crate) fn record_rejection(&mut self, now: Time, slot: &Arc<Slot<T>>, config: &Config) {
         let Some(entry) = entry_of(&mut self.entries, slot) else { return };

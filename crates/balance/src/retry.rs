@@ -32,6 +32,7 @@
 
 mod blame;
 mod hedge;
+mod race;
 
 use std::fmt;
 use std::sync::Arc;
@@ -40,7 +41,7 @@ use std::time::Duration;
 use http::{HeaderMap, StatusCode};
 pub use quorate_resilience::http_middleware::Classifier;
 use quorate_resilience::http_middleware::{ByStatus, internal};
-use quorate_resilience::route::{Repeat, Target};
+use quorate_resilience::route::{HedgeTokens, Repeat, Target};
 use quorate_resilience::{Attempts, Clock, RetryBudget, RetryConfig, RetryPolicy, Rng, Time, TokioClock};
 #[doc(no_inline)]
 pub use quorate_resilience::{BudgetConfig, Failure, NoRetry, Outcome, Verdict};
@@ -48,6 +49,7 @@ use tokio::time::{Instant, sleep};
 
 pub(crate) use self::blame::Trouble;
 use self::hedge::Hedging;
+pub use self::race::{AttemptId, Race};
 use crate::{Balancer, Error, NoBackend, Pick, Tried};
 
 /// The retry rules of one service: its balancer, attempt limit, retry budget and classifier.
@@ -58,6 +60,7 @@ pub struct Retrier<T> {
     balancer: Balancer<T>,
     /// [`Retries`] decides on idempotence and the deadline.
     policy: RetryPolicy,
+    tokens: Arc<HedgeTokens>,
     classify: Classifier,
     is_proxy: bool,
 }
@@ -103,6 +106,7 @@ impl<T> Retrier<T> {
         Ok(Self {
             balancer,
             policy: policy.with_budget(Arc::new(RetryBudget::new(budget).map_err(Error::from_health)?)),
+            tokens: Arc::default(),
             classify: ByStatus::classify,
             is_proxy: false,
         })
@@ -165,6 +169,8 @@ impl<T> Retries<'_, T> {
     }
 
     /// Classifies a response head, and records it for the backend. Keep `pick` until the body ends.
+    ///
+    /// A success refills the tokens that pay for [hedges](Self::next_hedge).
     pub fn record_response(
         &mut self,
         pick: &mut Pick<T>,
@@ -181,6 +187,8 @@ impl<T> Retries<'_, T> {
         if is_failure {
             self.refusal = Some(Refusal { is_throttled, keeps_failing: pick.keeps_failing() });
             self.excluded.insert(pick.slot.id);
+        } else if ByStatus::classify(status, headers) == Verdict::Success {
+            self.retrier.tokens.record_success();
         }
         verdict
     }
@@ -253,8 +261,15 @@ impl<T> Retries<'_, T> {
         // For a proxy, any pause is too long.
         let left = if *is_proxy { left.min(Duration::from_nanos(1)) } else { left };
         let now = TokioClock::new().now();
-        let repeat = Repeat { target, is_unsent: self.is_unsent(&failure) };
+        let is_unsent = self.is_unsent(&failure);
+        let is_outage = is_unsent && balancer.is_outage();
+        let mut repeat = Repeat { target, is_unsent, is_outage, lacks_token: false };
+        let payer = self.hedging.as_mut().filter(|_| repeat.needs_token(&failure));
+        repeat.lacks_token = payer.as_ref().is_some_and(|hedging| !hedging.account.has_token());
         let pause = self.attempts.retry_to(repeat, now, now + left, failure)?;
+        if let Some(hedging) = payer {
+            hedging.account.spend();
+        }
         if !pause.is_zero() {
             drop(next);
             sleep(pause).await;
@@ -265,11 +280,6 @@ impl<T> Retries<'_, T> {
         }
         self.next = next;
         Ok(())
-    }
-
-    #[cfg(feature = "client")]
-    pub(crate) fn has_attempts_left(&self) -> bool {
-        self.attempts.has_attempts_left()
     }
 
     /// Whether a backend is left that the request has not been sent to.
@@ -299,23 +309,28 @@ impl<T> Retries<'_, T> {
         }
     }
 
-    /// Picks an untried backend, preferring one that works.
-    fn pick_another(&self) -> Option<Pick<T>> {
-        let balancer = &self.retrier.balancer;
-        let mut tried = self.tried.clone();
+    /// Picks a usable backend outside `tried`, preferring one that works. It adds each backend that it considers to `tried`.
+    fn pick_usable(&self, tried: &mut Tried) -> Option<Pick<T>> {
         let mut failing = None;
-        for pick in std::iter::from_fn(|| balancer.pick_untried(&mut tried).ok()).take(SKIPS_MAX) {
+        for pick in std::iter::from_fn(|| self.retrier.balancer.pick_untried(tried).ok()).take(SKIPS_MAX) {
             if !pick.has_just_failed() {
                 return Some(pick);
             }
             failing.get_or_insert(pick);
         }
+        failing
+    }
+
+    /// Picks an untried backend for a retry. Those that are out of service come last.
+    fn pick_another(&self) -> Option<Pick<T>> {
+        let balancer = &self.retrier.balancer;
+        let mut tried = self.tried.clone();
         // A backend that is out of service may have recovered. After one bad response, a frozen one is not worth the wait.
         let is_worth_trying = |pick: &Pick<T>| {
             self.refusal
                 .is_none_or(|refusal| refusal.keeps_failing || !refusal.is_throttled && !pick.seems_frozen())
         };
-        failing.or_else(|| {
+        self.pick_usable(&mut tried).or_else(|| {
             std::iter::from_fn(|| balancer.pick_last_resort(&mut tried).ok())
                 .take(SKIPS_MAX)
                 .find(is_worth_trying)

@@ -194,6 +194,10 @@ impl<S: Service<R>, R> Balance<S, R> {
     fn pick_for_retry_layer(&mut self, request: &R, attempt: &Attempt) -> Result<Pick<S>, NoBackend> {
         let mut tried = self.history(request);
         attempt.for_each_tried(|id| tried.insert(id));
+        if attempt.is_hedge() {
+            self.balancer.exclude_out_of_service(&mut tried);
+            return self.balancer.choose(&tried).or_else(|_| self.balancer.pick_in_service());
+        }
         self.balancer.choose(&tried).or_else(|_| self.pick_uncached(request))
     }
 

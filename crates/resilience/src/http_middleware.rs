@@ -77,9 +77,9 @@ pub mod internal {
     pub use super::client::body::{Replay, Upload};
     pub use super::client::error::{Summary, timed_out};
     pub use super::client::proof::{
-        causes, grpc_timeout, is_grpc, is_idempotent, is_native_grpc, is_rejected_handshake,
+        causes, grpc_timeout, is_grpc, is_idempotent, is_native_grpc, is_read, is_rejected_handshake,
     };
     #[cfg(feature = "reqwest")]
     pub use super::client::with_reqwest::{Reqwest, from_reqwest, to_reqwest};
-    pub use super::status::is_throttled;
+    pub use super::status::{is_throttled, weigh};
 }

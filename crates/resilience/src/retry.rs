@@ -283,7 +283,7 @@ impl Attempts<'_> {
     /// Whether the attempt limit allows a hedge.
     #[doc(hidden)]
     pub fn may_hedge(&self) -> bool {
-        self.state.has_unsent_hedge || self.has_attempts_left()
+        self.state.may_hedge(self.policy)
     }
 
     /// Begins an attempt without a backoff. Returns whether the attempt limit and the budget allow it.

@@ -9,9 +9,8 @@ use futures_util::stream::{self, FuturesUnordered};
 use http::header::RETRY_AFTER;
 use http::{HeaderMap, Request, Response, StatusCode, Uri};
 use http_body_util::BodyExt;
-use hyper::body::Incoming;
 use prometheus::IntCounter;
-use quorate_balance::retry::{Retrier, Retries, Verdict};
+use quorate_balance::retry::{AttemptId, Failure, Race, Retrier, Retries, Verdict};
 use quorate_balance::{Balancer, Pick, Policy, Tried};
 use quorate_resilience::circuit_breaker::{Breaker, BreakerPermit};
 use quorate_resilience::clock::{Clock, TokioClock};
@@ -39,8 +38,21 @@ pub(crate) struct Upstream {
     idle_timeout: Duration,
 }
 
-/// A backend's response head, or why there is none.
-type Sent = Result<(Response<Incoming>, Exchange), Failed>;
+/// A backend's response.
+struct Received {
+    /// It has the body if that is short, and otherwise the stream.
+    response: Response<Result<Body, Relay>>,
+    exchange: Exchange,
+}
+
+/// An attempt that has ended.
+struct Finish {
+    id: AttemptId,
+    pick: Pick<Pool>,
+    result: Result<Received, Failed>,
+    /// How long it waited for a short body that stalled.
+    body_wait: Duration,
+}
 
 /// Each attempt's share of the call's time, if the upstream has no `timeout`.
 const DEFAULT_SHARE: Duration = Duration::from_secs(10);
@@ -135,8 +147,7 @@ impl Upstream {
         let result = self.retry(request).await;
         let (path, now) = (request.head.uri.path(), clock.now());
         match &result {
-            // Clients' own mistakes say nothing about the service.
-            Ok(response) if response.status().is_client_error() => permit.map(BreakerPermit::ignore),
+            // A client's broken upload says nothing about the service. An answer such as 404 shows that it works.
             Err(Failed::Client) => permit.map(BreakerPermit::ignore),
             Ok(_) => {
                 if now.since(start) >= self.config.breaker.slow_after {
@@ -176,7 +187,7 @@ impl Upstream {
         }
     }
 
-    /// Sends the request, and hedges it while it is slow. It fails when its last open attempt has.
+    /// Sends the request, and hedges it while it is slow. It fails when no open attempt is left that could succeed.
     async fn race(
         &self,
         retries: &mut Retries<'_, Pool>,
@@ -185,37 +196,38 @@ impl Upstream {
         end: Instant,
         last_sent: &mut Option<Failed>,
     ) -> Result<Response<Body>, Failed> {
+        let mut race = Race::new(&request.head.method);
         let mut open = FuturesUnordered::new();
-        let mut next = Some(pick);
+        let mut next = Some((race.begin_attempt(), pick));
         loop {
             let end = end + request.body_wait;
-            let (mut pick, sent) = match next.take().map(|pick| (pick, request.copy())) {
-                Some((pick, None)) => self.attempt(pick, request, end).await,
-                Some((pick, Some(mut copy))) => {
-                    open.push(async move { self.attempt(pick, &mut copy, end).await });
-                    continue;
-                }
+            let Finish { id, mut pick, result, body_wait } = match next.take() {
+                Some((id, pick)) => match request.copy() {
+                    None => self.attempt(id, pick, request, end).await,
+                    Some(mut copy) => {
+                        open.push(async move { self.attempt(id, pick, &mut copy, end).await });
+                        continue;
+                    }
+                },
                 None => tokio::select! {
                     biased;
-                    Some(ended) = open.next() => ended,
+                    Some(finish) = open.next() => finish,
                     hedge = retries.next_hedge(), if Instant::now() < end => {
                         self.retries.inc();
-                        next = Some(hedge);
+                        next = Some((race.begin_attempt(), hedge));
                         continue;
                     }
                 },
             };
-            let failed = match self.receive(retries, &mut pick, request, sent).await {
-                Ok((response, exchange, verdict)) => match self.respond(pick, response, exchange, verdict) {
-                    Ok(response) => return Ok(response),
-                    Err(failed) => failed,
-                },
+            request.body_wait += body_wait;
+            let result = match result {
+                Ok(received) => Ok(self.respond(retries, pick, received)),
                 Err(Failed::Client) => return Err(Failed::Client),
                 Err(failed @ Failed::Stale(_))
                     if retries.record_stale(&mut pick, request.is_repeatable()) =>
                 {
                     *last_sent = Some(failed);
-                    next = Some(pick);
+                    next = Some((id, pick));
                     continue;
                 }
                 Err(failed) => {
@@ -223,18 +235,31 @@ impl Upstream {
                         retries.record_failure(&mut pick, failed.failure());
                     }
                     pick.log_failure(&self.name, &failed);
-                    failed
+                    Err(failed)
                 }
             };
-            if open.is_empty() {
-                return Err(failed);
+            let failure = result.as_ref().map_or_else(|failed| Some(failed.failure()), failure_of);
+            match race.end_attempt(retries, id, result) {
+                Some(Ok(response)) if failure_of(&response).is_some() => {
+                    return Err(Failed::Status(Box::new(response)));
+                }
+                Some(result) => return result,
+                None => {}
             }
-            retries.hedge_failed(failed.failure());
+            if let Some(failure) = failure {
+                retries.hedge_failed(failure);
+            }
         }
     }
 
     /// Sends the request to one backend. Without a `timeout`, it may wait for the response head until the call's `end`.
-    async fn attempt(&self, mut pick: Pick<Pool>, request: &mut Forward, end: Instant) -> (Pick<Pool>, Sent) {
+    async fn attempt(
+        &self,
+        id: AttemptId,
+        mut pick: Pick<Pool>,
+        request: &mut Forward,
+        end: Instant,
+    ) -> Finish {
         // If the attempt loses to a hedge, or the client leaves, the wait then counts towards `silence_max`.
         if matches!(request.payload, Payload::Buffered(_)) {
             pick.awaiting_response();
@@ -242,57 +267,58 @@ impl Upstream {
         let head = self.config.timeout.unwrap_or_else(|| end.saturating_duration_since(Instant::now()));
         let timeouts =
             Timeouts { connect: self.config.connect_timeout.min(head), head, idle: self.idle_timeout };
-        let sent = request.send(&pick, timeouts).await;
-        (pick, sent)
+        let mut body_wait = Duration::ZERO;
+        let result = self.receive(&pick, request, timeouts, &mut body_wait).await;
+        Finish { id, pick, result, body_wait }
     }
 
-    /// Prepares a backend's response for the client.
+    /// Sends the request, and reads the response's body if that is short.
+    async fn receive(
+        &self,
+        pool: &Pool,
+        request: &mut Forward,
+        timeouts: Timeouts,
+        body_wait: &mut Duration,
+    ) -> Result<Received, Failed> {
+        let (response, exchange) = request.send(pool, timeouts).await?;
+        let (mut head, body) = response.into_parts();
+        let hop_by_hop = prepare_response(&mut head).map_err(|problem| Failed::Broken(problem.into()))?;
+        let body = Relay::new(body, hop_by_hop, self.idle_timeout);
+        // Reading a short body here lets a retry or a hedge cover a backend that dies after the head.
+        if !body.is_short() || matches!(request.payload, Payload::Streamed(..)) {
+            return Ok(Received { response: Response::from_parts(head, Err(body)), exchange });
+        }
+        match body.collect().await {
+            Ok(body) => {
+                Ok(Received { response: Response::from_parts(head, Ok(full(body.to_bytes()))), exchange })
+            }
+            Err(error) if error.kind() == std::io::ErrorKind::TimedOut => {
+                *body_wait = self.idle_timeout;
+                Err(Failed::TimedOut)
+            }
+            Err(error) => Err(Failed::Broken(error.into())),
+        }
+    }
+
+    /// Records a backend's response, and prepares it for the client.
     fn respond(
         &self,
-        pick: Pick<Pool>,
-        response: Response<Result<Body, Relay>>,
-        exchange: Exchange,
-        verdict: Verdict,
-    ) -> Result<Response<Body>, Failed> {
-        let is_failure = matches!(verdict, Verdict::Failure(_));
-        if is_failure {
+        retries: &mut Retries<'_, Pool>,
+        mut pick: Pick<Pool>,
+        received: Received,
+    ) -> Response<Body> {
+        let Received { response, exchange } = received;
+        if let Verdict::Failure(_) = retries.record_response(&mut pick, response.status(), response.headers())
+        {
             pick.log_failure(&self.name, format_args!("answered {}", response.status()));
         }
-        let response = response.map(|body| match body {
+        response.map(|body| match body {
             Ok(buffered) => {
                 exchange.finish(&pick);
                 buffered
             }
             Err(stream) => self.relay(stream, pick, exchange),
-        });
-        if is_failure { Err(Failed::Status(Box::new(response))) } else { Ok(response) }
-    }
-
-    /// Returns the response with its body, or with the stream if the body is not short.
-    async fn receive(
-        &self,
-        retries: &mut Retries<'_, Pool>,
-        pick: &mut Pick<Pool>,
-        request: &mut Forward,
-        sent: Sent,
-    ) -> Result<(Response<Result<Body, Relay>>, Exchange, Verdict), Failed> {
-        let (response, exchange) = sent?;
-        let (mut head, body) = response.into_parts();
-        let hop_by_hop = prepare_response(&mut head).map_err(|problem| Failed::Broken(problem.into()))?;
-        let verdict = retries.record_response(pick, head.status, &head.headers);
-        let body = Relay::new(body, hop_by_hop, self.idle_timeout);
-        // Reading a short body here lets a retry cover a backend that dies after the head.
-        if !body.is_short() || matches!(request.payload, Payload::Streamed(..)) {
-            return Ok((Response::from_parts(head, Err(body)), exchange, verdict));
-        }
-        match body.collect().await {
-            Ok(body) => Ok((Response::from_parts(head, Ok(full(body.to_bytes()))), exchange, verdict)),
-            Err(error) if error.kind() == std::io::ErrorKind::TimedOut => {
-                request.body_wait += self.idle_timeout;
-                Err(Failed::TimedOut)
-            }
-            Err(error) => Err(Failed::Broken(error.into())),
-        }
+        })
     }
 
     /// Keeps the request in flight until its response has been read, and counts a broken response as a failure.
@@ -315,6 +341,13 @@ fn classify(status: StatusCode, _: &HeaderMap) -> Verdict {
     match status.as_u16() {
         500 | 502..=504 => ByStatus::classify(status, &HeaderMap::new()),
         _ => Verdict::IGNORE,
+    }
+}
+
+fn failure_of(response: &Response<Body>) -> Option<Failure> {
+    match classify(response.status(), response.headers()) {
+        Verdict::Failure(failure) => Some(failure),
+        _ => None,
     }
 }
 

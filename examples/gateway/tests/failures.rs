@@ -128,7 +128,7 @@ async fn attempts_and_the_budget_limit_retries() {
 }
 
 #[tokio::test]
-async fn the_breaker_ignores_bad_requests_opens_on_failures_and_closes_again() {
+async fn the_breaker_counts_bad_requests_as_successes_opens_on_failures_and_closes_again() {
     let status = Arc::new(AtomicU16::new(404));
     let current = status.clone();
     let backend = backend(move |_| {
@@ -137,7 +137,7 @@ async fn the_breaker_ignores_bad_requests_opens_on_failures_and_closes_again() {
     .await;
     let keys = "breaker = { minimum_calls = 3, probes = 1, open_for = '500ms' }";
     let gateway = Running::before(&[backend.address()], "", keys).await;
-    for (answer, requests) in [(404, 10), (500, 3)] {
+    for (answer, requests) in [(404, 10), (500, 10)] {
         status.store(answer, Relaxed);
         for _ in 0..requests {
             assert_eq!(gateway.get("/").await.status(), answer);

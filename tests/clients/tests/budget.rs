@@ -1,4 +1,4 @@
-//! Which repeats are charged to the retry budget: those of a request that reached a server.
+//! Which repeats are charged to the retry budget: those of a request that reached a server, and all in an outage.
 
 use std::io::{self, ErrorKind};
 use std::time::Duration;
@@ -70,12 +70,34 @@ async fn a_refused_connection_is_not_charged() {
     let client = Replies::new(&[Reply::Refused, Reply::Status(200)]).client(with_budget(0), &["a:1"]);
     assert_eq!(client.send(post("")).await.unwrap().status(), 200);
 
+    // Each call is refused twice, and the budget would not pay for 1,000 repeats.
+    let count = Count::default();
+    let flaky = service_fn(move |_: Request<Body>| {
+        let is_refused = count.add() % 3 < 2;
+        std::future::ready(if is_refused {
+            Err(io::Error::from(ErrorKind::ConnectionRefused))
+        } else {
+            Ok(status(200))
+        })
+    });
+    let service = ClientLayer::new().with_body(Body::new).layer(flaky);
+    for _ in 0..500 {
+        assert_eq!(service.clone().oneshot(post("")).await.unwrap().status(), 200);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_connection_is_charged_while_the_layers_only_server_is_down() {
     let replies = Replies::new(&[Reply::Refused]);
+    let attempts = replies.attempts.clone();
     let refusing = service_fn(move |_: Request<Body>| replies.clone().next());
     let service = ClientLayer::new().with_body(Body::new).layer(refusing);
-    for result in join_all((0..500).map(|_| service.clone().oneshot(post("")))).await {
-        assert_eq!(result.map(drop).unwrap_err().not_retried(), Some(NoRetry::Attempts));
-    }
+    let errors =
+        join_all((0..500).map(async |_| service.clone().oneshot(post("")).await.map(drop).unwrap_err()))
+            .await;
+    assert!(errors.iter().all(|error| error.outcome() == Outcome::NotDone));
+    assert_eq!(errors[499].not_retried(), Some(NoRetry::Budget));
+    assert!((600..720).contains(&attempts.get()), "{}", attempts.get());
 }
 
 #[tokio::test]

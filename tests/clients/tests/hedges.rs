@@ -310,13 +310,21 @@ async fn attempts_start_and_end_as_the_manual_says() {
             starts: &[0, 20, 21],
             end: (50, Some("0")),
         },
-        // A response that no retry can change wins too.
+        // A hedge's failure is held, even if no retry can change it.
         Timeline {
             deadline: None,
-            replies: &[STUCK, Reply(1, "13")],
+            replies: &[Reply(40, "0"), Reply(1, "13")],
             starts: &[0, 10],
-            end: (11, Some("13")),
+            end: (40, Some("0")),
         },
+        Timeline {
+            deadline: minute,
+            replies: &[STUCK, Reply(1, "13")],
+            starts: &[0, 20],
+            end: (60, Some("13")),
+        },
+        // A call that is declared idempotent is a read, so `NOT_FOUND` ends it.
+        Timeline { deadline: None, replies: &[STUCK, Reply(1, "5")], starts: &[0, 10], end: (11, Some("5")) },
     ] {
         for is_layer in [false, true] {
             let (start, log) = (Instant::now(), Log::<u64>::default());

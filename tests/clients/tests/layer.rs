@@ -55,14 +55,14 @@ async fn a_clone_body_works_in_a_spawned_task() {
 }
 
 #[tokio::test]
-async fn reqwest_keeps_its_final_url_and_repeats_an_idempotent_body_after_307() {
+async fn reqwest_keeps_its_final_url_and_repeats_a_body_after_307() {
     let app = Router::new().route("/old", any(async |_: String| Redirect::temporary("/new")));
     let address = serve(app.route("/new", any(async |body: String| body))).await;
     let (http, url) = (reqwest_client(), format!("http://{address}/old"));
     let client = ClientLayer::new().layer(http.clone());
     let response = client.clone().oneshot(http.put(&url).body("a").build().unwrap()).await.unwrap();
     assert_eq!((response.url().path(), response.content_length()), ("/new", Some(1)));
-    assert_eq!(client.oneshot(http.post(&url).body("a").build().unwrap()).await.unwrap().status(), 307);
+    assert_eq!(client.oneshot(http.post(&url).body("a").build().unwrap()).await.unwrap().status(), 200);
 }
 
 #[tokio::test]

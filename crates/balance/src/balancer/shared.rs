@@ -166,6 +166,14 @@ impl<T: Send + Sync> Backends for Shared<T> {
         self.registry().target(self.clock.now(), tried, &self.config)
     }
 
+    fn has_in_service(&self) -> bool {
+        self.registry().has_in_service()
+    }
+
+    fn is_outage(&self) -> bool {
+        self.registry().is_outage(self.clock.now(), &self.config)
+    }
+
     fn record_error(&self, backend: route::Backend, is_shed: bool) {
         let mut registry = self.registry();
         let Some(slot) = registry.slot(backend) else { return };

@@ -1,18 +1,22 @@
-//! The attempts of one request that wait for a response head.
+//! The attempts of one request that wait for a response head, or for a short body.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use http::Response;
 use quorate_resilience::http_middleware::internal::Upload;
+use quorate_resilience::route::Standing;
 use tokio::time::Instant;
 
+use super::body::Broken;
 use super::transport::{Incoming, Sending, Transport};
-use super::{BoxError, Endpoint};
+use super::{BoxError, Endpoint, ResponseBody};
 use crate::pick::Pick;
 
 /// A request to one backend.
 pub(super) struct Attempt {
+    /// Its number in the race.
+    pub(super) number: usize,
     pub(super) pick: Pick<Endpoint>,
     pub(super) transport: Arc<Transport>,
     pub(super) upload: Upload,
@@ -20,9 +24,29 @@ pub(super) struct Attempt {
     pub(super) start: Instant,
 }
 
-/// An attempt and its hedges, oldest first. Dropping it cancels them.
+/// An attempt whose response is read into memory before it counts. Meanwhile another attempt can still win.
+pub(super) struct Reading {
+    pub(super) number: usize,
+    pub(super) transport: Arc<Transport>,
+    pub(super) response: Response<ResponseBody>,
+    pub(super) standing: Standing,
+}
+
+/// What has happened to an open attempt.
+pub(super) enum Event {
+    Head(Attempt, Response<Incoming>),
+    Error(Attempt, BoxError),
+    TimedOut(Attempt),
+    Body(Reading, Result<(), Broken>),
+}
+
+/// An attempt and its hedges. Dropping it cancels them.
 #[derive(Default)]
-pub(super) struct OpenAttempts(Vec<Attempt>);
+pub(super) struct OpenAttempts {
+    /// Oldest first.
+    sending: Vec<Attempt>,
+    reading: Vec<Reading>,
+}
 
 impl Attempt {
     /// Whether it waits for the caller's body, so that its backend is not the silent one.
@@ -42,31 +66,41 @@ impl Attempt {
 
 impl OpenAttempts {
     pub(super) fn push(&mut self, attempt: Attempt) {
-        self.0.push(attempt);
+        self.sending.push(attempt);
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+    pub(super) fn push_reading(&mut self, reading: Reading) {
+        self.reading.push(reading);
     }
 
-    /// There must be one.
-    pub(super) fn oldest(&self) -> &Attempt {
-        &self.0[0]
+    /// The oldest attempt that waits for a response head.
+    pub(super) fn oldest(&self) -> Option<&Attempt> {
+        self.sending.first()
     }
 
-    /// There must be one.
-    pub(super) fn take_oldest(&mut self) -> Attempt {
-        self.0.remove(0)
+    /// Removes an attempt whose time is up. There must be one. A response keeps the rest of its body, for the caller to read.
+    pub(super) fn expire(&mut self) -> Event {
+        if self.sending.is_empty() {
+            Event::Body(self.reading.remove(0), Ok(()))
+        } else {
+            Event::TimedOut(self.sending.remove(0))
+        }
     }
 
-    /// Removes the first attempt that has a result.
-    pub(super) fn poll_result(
-        &mut self,
-        cx: &mut Context<'_>,
-    ) -> Poll<(Attempt, Result<Response<Incoming>, BoxError>)> {
-        for (index, attempt) in self.0.iter_mut().enumerate() {
+    /// Removes the first attempt that has advanced.
+    pub(super) fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<Event> {
+        for (index, reading) in self.reading.iter_mut().enumerate() {
+            if let Poll::Ready(result) = reading.response.body_mut().poll_buffer(cx) {
+                return Poll::Ready(Event::Body(self.reading.remove(index), result));
+            }
+        }
+        for (index, attempt) in self.sending.iter_mut().enumerate() {
             if let Poll::Ready(result) = attempt.pick.track(attempt.sending.as_mut().poll(cx)) {
-                return Poll::Ready((self.0.remove(index), result));
+                let attempt = self.sending.remove(index);
+                return Poll::Ready(match result {
+                    Ok(response) => Event::Head(attempt, response),
+                    Err(error) => Event::Error(attempt, error),
+                });
             }
         }
         Poll::Pending
@@ -74,19 +108,28 @@ impl OpenAttempts {
 
     /// Keeps a hedge off the connection on which an open attempt waits, because that may be dead.
     pub(super) fn reconnect_for(&self, hedge: &Pick<Endpoint>) {
-        for attempt in self.0.iter().filter(|attempt| attempt.pick.slot.id == hedge.slot.id) {
+        // A backend ignores a transport that is not its current one.
+        for attempt in &self.sending {
             hedge.reconnect(&attempt.transport);
+        }
+        for reading in &self.reading {
+            hedge.reconnect(&reading.transport);
         }
     }
 
     /// Cancels the losers. An attempt that began before the winner counts as a timeout of its backend.
-    pub(super) fn lose_to(&mut self, winner_start: Instant) {
-        for mut attempt in self.0.drain(..) {
-            if attempt.start < winner_start && !attempt.waits_for_caller() {
+    pub(super) fn lose_to(&mut self, winner: usize) {
+        for mut attempt in self.sending.drain(..) {
+            if attempt.number < winner && !attempt.waits_for_caller() {
                 attempt.pick.reconnect(&attempt.transport);
                 attempt.pick.record_failure(true);
             } else {
                 attempt.pick.excuse();
+            }
+        }
+        for mut reading in self.reading.drain(..).filter(|reading| reading.number < winner) {
+            if let Some(pick) = reading.response.body_mut().pick() {
+                pick.record_failure(true);
             }
         }
     }
@@ -94,6 +137,6 @@ impl OpenAttempts {
 
 impl Drop for OpenAttempts {
     fn drop(&mut self) {
-        self.0.iter_mut().for_each(Attempt::abandon);
+        self.sending.iter_mut().for_each(Attempt::abandon);
     }
 }

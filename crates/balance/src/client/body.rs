@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 use std::fmt;
-use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::{Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
@@ -65,12 +64,17 @@ impl ResponseBody {
         self.open.take_if(|open| open.incoming().is_end_stream());
     }
 
-    /// Reads the rest into memory. Cancel safe.
-    pub(super) async fn buffer(&mut self) -> Result<(), Broken> {
-        while let Some(frame) = poll_fn(|cx| self.poll_open(cx)).await {
+    /// Reads the rest into memory.
+    pub(super) fn poll_buffer(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Broken>> {
+        while let Some(frame) = ready!(self.poll_open(cx)) {
             self.buffered.push_back(frame?);
         }
-        Ok(())
+        Poll::Ready(Ok(()))
+    }
+
+    /// The request to the backend, until the body has ended.
+    pub(super) fn pick(&mut self) -> Option<&mut Pick<Endpoint>> {
+        self.open.as_mut().map(|open| &mut open.pick)
     }
 
     fn poll_open(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Broken>>> {

@@ -153,8 +153,16 @@ impl Builder {
     /// [`timeout`](Self::timeout) too.
     #[cfg(feature = "reqwest")]
     pub fn reqwest(self, client: super::reqwest::Client) -> Self {
-        let service = quorate_resilience::http_middleware::internal::Reqwest(client);
-        Self { kind: Kind::Reqwest, ..self.transport(move |_| service.clone()) }
+        use quorate_resilience::http_middleware::internal::Reqwest;
+
+        let connect: Connect = Arc::new(move |_, config| {
+            Transport::from_service(Reqwest::new(
+                client.clone(),
+                config.replay_limit,
+                config.user_attempt_timeout(),
+            ))
+        });
+        Self { connect, kind: Kind::Reqwest, ..self }
     }
 
     /// Creates a client for a fixed list of `host:port` addresses, or [`Backend`]s of them.

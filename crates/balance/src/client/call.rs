@@ -35,6 +35,8 @@ pub(super) struct Call<'a> {
     pub(super) head: Parts,
     pub(super) body: Replay,
     pub(super) is_idempotent: bool,
+    /// Whether a duplicate cannot change the request's answer.
+    pub(super) is_read: bool,
     pub(super) is_grpc: bool,
     pub(super) start: Instant,
     /// The caller's own deadline, from `grpc-timeout` or a reqwest request's timeout.
@@ -65,11 +67,13 @@ impl Shared {
         head.version = if self.is_http2_only || is_grpc { Version::HTTP_2 } else { Version::HTTP_11 };
         let limit = internal::grpc_timeout(&head.headers).or(limit);
         async move {
+            let is_declared = (self.is_idempotent)(&head);
+            let is_read = internal::is_read(&head.method, &head.headers, is_declared);
             // A proxy cannot know whether the backend honours its caller's `Idempotency-Key` (RFC 9110, section 9.2.2).
             let is_idempotent = match head.extensions.remove() {
                 Some(Forwarded) => head.method.is_idempotent(),
                 None => internal::is_idempotent(&head.method, &head.headers),
-            } || (self.is_idempotent)(&head);
+            } || is_declared;
             let mut tried = Tried::new();
             tried.key = (self.key)(&head);
             check_path(&head)
@@ -82,6 +86,7 @@ impl Shared {
                 head,
                 body,
                 is_idempotent,
+                is_read,
                 is_grpc,
                 start,
                 caller_deadline: limit.map(|limit| start + limit.min(LIMIT_MAX)),
@@ -108,7 +113,7 @@ impl Call<'_> {
         match self.caller_deadline {
             Some(deadline) => deadline,
             None if self.is_grpc && !self.config.chosen.timeout => Instant::now() + self.config.timeout,
-            None => self.body.last_frame().unwrap_or(self.start) + self.config.timeout,
+            None => self.body.timer_start().max(self.start) + self.config.timeout,
         }
     }
 

@@ -18,9 +18,11 @@ pub struct ClientConfig {
     pub balancer: Config,
     /// Maximum attempts including the first, at least 1. Leaving an unreachable backend for an untried one uses none. Default: 3.
     pub attempts: u32,
-    /// Time for all attempts to get a response head, 1 ms to 1 day. It starts again with each frame of a streamed request
-    /// body. A request's `grpc-timeout` replaces it, and covers the response body too. Default: 30 s, or
+    /// Time for all attempts to get a response head, 1 ms to 1 day. It starts again while a request body is uploaded, but not
+    /// for a repeat. A request's `grpc-timeout` replaces it, and covers the response body too. Default: 30 s, or
     /// `attempt_timeout` if that is longer, and none for gRPC.
+    ///
+    /// Assigning it 30 s changes nothing. To limit gRPC calls to exactly 30 s, use a file or the [builder](super::Builder::timeout).
     pub timeout: Duration,
     /// How long a backend may be silent before the response head, or within a body of known length, 1 ms to 1 day. The attempt is
     /// then cancelled. A shorter one leaves a frozen backend sooner, but also a slow one.
@@ -38,7 +40,8 @@ pub struct ClientConfig {
     /// within 20 s. One without streams is closed after 90 s. Zero sends no pings. Your own transport has its
     /// own setting. Default: 5 minutes, the shortest that gRPC servers accept by default.
     pub keepalive_interval: Duration,
-    /// The retry budget. Each retry or hedge of a request that may have reached a server is charged to it.
+    /// The retry budget. Each retry or hedge of a request that may have reached a server is charged to it. While no backend
+    /// is in service, each retry is.
     pub budget: BudgetConfig,
     /// Bytes of each request body that are kept for retries. A longer body is sent, but only once. Default: 1 MiB.
     pub replay_limit: usize,

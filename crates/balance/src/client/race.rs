@@ -1,16 +1,15 @@
 //! An attempt and its hedges: their timers, and what each result says about its backend.
 
 use std::future::poll_fn;
-use std::time::Duration;
 
 use http::Response;
 use http_body::Body;
 use quorate_resilience::http_middleware::internal;
-use quorate_resilience::route::hedge_delay;
+use quorate_resilience::route::{Race, Standing};
 use quorate_resilience::{Failure, Outcome, Verdict};
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep_until};
 
-use super::attempt::{Attempt, OpenAttempts};
+use super::attempt::{Attempt, Event, OpenAttempts, Reading};
 use super::body::{Broken, Terms};
 use super::call::Call;
 use super::transport::Incoming;
@@ -23,6 +22,14 @@ pub(super) struct Failed {
     pub(super) failure: Failure,
 }
 
+/// An attempt that has ended.
+struct Finish {
+    number: usize,
+    /// `None` without a response.
+    standing: Option<Standing>,
+    result: Result<Response<ResponseBody>, Failed>,
+}
+
 /// What follows an attempt that got no response.
 enum AfterError {
     /// Its connection was stale, so the request goes to the same backend again.
@@ -31,39 +38,31 @@ enum AfterError {
 }
 
 impl Call<'_> {
-    /// Sends the request, and hedges it while it is slow. It fails when its last open attempt has.
+    /// Sends the request, and hedges it while it is slow. It fails when no open attempt is left that could succeed.
     pub(super) async fn race(&mut self, pick: Pick<Endpoint>) -> Result<Response<ResponseBody>, Failed> {
+        let mut race = Race::default();
         let mut open = OpenAttempts::default();
-        open.push(self.send(pick));
+        open.push(self.send(pick, race.begin()));
         loop {
-            let (attempt, result) = self.next_result(&mut open).await;
-            let start = attempt.start;
-            let failed = match result {
-                Some(Ok(response)) => match self.receive(attempt, response).await {
-                    Ok(response) => {
-                        open.lose_to(start);
-                        return Ok(response);
-                    }
-                    Err(failed) => failed,
-                },
-                no_response => match self.record_error(attempt, no_response.and_then(Result::err)) {
-                    AfterError::Resend(pick) => {
-                        self.attempts += 1;
-                        open.push(self.send(pick));
-                        continue;
-                    }
-                    AfterError::Fail(failed) => failed,
-                },
+            let finish = match self.next_event(&mut open, &mut race).await {
+                Event::Head(attempt, response) => self.on_head(attempt, response, &mut open),
+                Event::Error(attempt, error) => self.on_error(attempt, Some(error), &mut open),
+                Event::TimedOut(attempt) => self.on_error(attempt, None, &mut open),
+                Event::Body(reading, result) => Some(on_body(reading, result)),
             };
-            let is_final_response = failed.result.is_ok() && failed.failure.is_permanent();
-            if open.is_empty() || is_final_response {
-                return Err(failed);
+            let Some(Finish { number, standing, result }) = finish else { continue };
+            let failure = result.as_ref().err().map(|failed| failed.failure);
+            if let Some(result) = self.retries.end_attempt(&mut race, number, standing, result) {
+                open.lose_to(number);
+                return result;
             }
-            self.retries.hedge_failed(failed.failure);
+            if let Some(failure) = failure {
+                self.retries.hedge_failed(failure);
+            }
         }
     }
 
-    fn send(&self, pick: Pick<Endpoint>) -> Attempt {
+    fn send(&self, pick: Pick<Endpoint>, number: usize) -> Attempt {
         let mut head = self.head.clone();
         pick.address(&mut head);
         let start = Instant::now();
@@ -71,35 +70,35 @@ impl Call<'_> {
         let (request, upload) = self.body.request(head, left);
         let transport = pick.transport();
         let sending = transport.send(request);
-        Attempt { pick, transport, upload, sending, start }
+        Attempt { number, pick, transport, upload, sending, start }
     }
 
-    /// Waits until an attempt ends, and starts hedges meanwhile. The result is `None` after a timeout.
-    async fn next_result(
-        &mut self,
-        open: &mut OpenAttempts,
-    ) -> (Attempt, Option<Result<Response<Incoming>, BoxError>>) {
+    /// Waits until an attempt advances or times out, and starts hedges meanwhile.
+    async fn next_event<R>(&mut self, open: &mut OpenAttempts, race: &mut Race<R>) -> Event {
         loop {
             // Both timers move while the request body streams, so the end is checked again after each wait.
-            let end = self.end_of(open.oldest());
+            let end = open.oldest().map_or_else(|| self.deadline(), |attempt| self.end_of(attempt));
             if end <= Instant::now() {
-                return (open.take_oldest(), None);
+                return open.expire();
             }
             let body = &self.body;
             let start = self.start;
-            let earliest = |delay| body.is_replayable().then(|| body.last_frame().unwrap_or(start) + delay);
+            let earliest = |delay| body.allows_hedge().then(|| body.last_frame().unwrap_or(start) + delay);
             tokio::select! {
                 biased;
-                (attempt, result) = poll_fn(|cx| open.poll_result(cx)) => {
+                event = poll_fn(|cx| open.poll_event(cx)) => {
                     // A tonic server times the call too, and reports the expiry as `CANCELLED`.
                     let is_expired = self.caller_deadline.is_some_and(|deadline| deadline <= Instant::now());
-                    return (attempt, if is_expired { None } else { Some(result) });
+                    return match event {
+                        Event::Head(attempt, _) | Event::Error(attempt, _) if is_expired => Event::TimedOut(attempt),
+                        event => event,
+                    };
                 }
                 () = sleep_until(end) => {}
                 pick = self.retries.next_hedge_after(earliest) => {
                     open.reconnect_for(&pick);
                     self.attempts += 1;
-                    open.push(self.send(pick));
+                    open.push(self.send(pick, race.begin()));
                 }
             }
         }
@@ -110,6 +109,24 @@ impl Call<'_> {
         let Some(timeout) = self.config.user_attempt_timeout() else { return self.deadline() };
         let silent_since = attempt.upload.waiting_since(attempt.start).unwrap_or_else(Instant::now);
         self.deadline().min(silent_since + timeout)
+    }
+
+    /// Returns `None` if the attempt goes on, on a new connection.
+    fn on_error(
+        &mut self,
+        attempt: Attempt,
+        error: Option<BoxError>,
+        open: &mut OpenAttempts,
+    ) -> Option<Finish> {
+        let number = attempt.number;
+        match self.record_error(attempt, error) {
+            AfterError::Resend(pick) => {
+                self.attempts += 1;
+                open.push(self.send(pick, number));
+                None
+            }
+            AfterError::Fail(failed) => Some(Finish { number, standing: None, result: Err(failed) }),
+        }
     }
 
     /// Records an attempt that ended with `error`, or without one at a timeout.
@@ -157,22 +174,25 @@ impl Call<'_> {
         })
     }
 
-    async fn receive(
+    /// Returns `None` if the attempt goes on, to read a short body.
+    fn on_head(
         &mut self,
         attempt: Attempt,
         response: Response<Incoming>,
-    ) -> Result<Response<ResponseBody>, Failed> {
-        let Attempt { mut pick, mut upload, transport, .. } = attempt;
+        open: &mut OpenAttempts,
+    ) -> Option<Finish> {
+        let Attempt { number, mut pick, mut upload, transport, .. } = attempt;
         self.was_sent = true;
         upload.answered();
         transport.note_version(response.version());
         pick.note_connection(&response);
         let verdict = self.retries.record_response(&mut pick, response.status(), response.headers());
+        let standing = internal::weigh(verdict, response.status(), response.headers(), self.is_read).standing;
         let length = response.body().size_hint().exact();
         let is_buffered = self.may_repeat(Outcome::Unknown)
             && length.is_some_and(|length| length <= self.config.response_buffer as u64);
         let idle_timeout = match length {
-            Some(_) => self.body_silence_max(is_buffered),
+            Some(_) => self.config.user_attempt_timeout().or(self.limit()).unwrap_or(self.config.timeout),
             None => self.config.stream_idle_timeout,
         };
         let terms = Terms {
@@ -185,31 +205,23 @@ impl Call<'_> {
         };
         let mut response = response.map(|incoming| ResponseBody::new(incoming, pick, terms));
         if let Verdict::Failure(failure) = verdict {
-            return Err(Failed { result: Ok(response), failure });
+            let result = Err(Failed { result: Ok(response), failure });
+            return Some(Finish { number, standing: Some(standing), result });
         }
         response.body_mut().release_if_ended();
-        if is_buffered {
-            // At the deadline, the caller gets the body as it is.
-            if let Ok(Err(Broken { error, is_timeout })) =
-                timeout_at(self.deadline(), response.body_mut().buffer()).await
-            {
-                let failure = if is_timeout { Failure::timeout() } else { Failure::new(Outcome::Unknown) };
-                return Err(Failed { result: Err(error), failure });
-            }
+        if is_buffered && !response.body().is_end_stream() {
+            open.push_reading(Reading { number, transport, response, standing });
+            return None;
         }
-        Ok(response)
+        Some(Finish { number, standing: Some(standing), result: Ok(response) })
     }
+}
 
-    /// How long a response body of known length may stall.
-    fn body_silence_max(&self, is_buffered: bool) -> Duration {
-        let limit = self.limit().unwrap_or(self.config.timeout);
-        match self.config.user_attempt_timeout() {
-            Some(timeout) => timeout,
-            // A short body that stalls must leave time for a retry.
-            None if is_buffered && self.retries.has_attempts_left() => {
-                hedge_delay(Some(limit), self.config.attempts)
-            }
-            None => limit,
-        }
-    }
+fn on_body(reading: Reading, result: Result<(), Broken>) -> Finish {
+    let Reading { number, response, standing, .. } = reading;
+    let Err(Broken { error, is_timeout }) = result else {
+        return Finish { number, standing: Some(standing), result: Ok(response) };
+    };
+    let failure = if is_timeout { Failure::timeout() } else { Failure::new(Outcome::Unknown) };
+    Finish { number, standing: None, result: Err(Failed { result: Err(error), failure }) }
 }

@@ -1,11 +1,11 @@
 //! Attempts that start while an earlier one is still open.
 
-use std::future::pending;
+use std::future::{pending, poll_fn};
 use std::time::Duration;
 
-use quorate_resilience::route::{HEDGE_RECHECK, hedge_delay};
+use quorate_resilience::route::{HEDGE_RECHECK, HedgeAccount, hedge_delay};
 use quorate_resilience::{Clock, Failure, Hint, TokioClock};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::Retries;
 use crate::Pick;
@@ -17,6 +17,7 @@ pub(super) struct Hedging {
     due: Option<Instant>,
     /// Whether a hedge may go to a backend that has been tried, if no other is left.
     may_reuse_backend: bool,
+    pub(super) account: HedgeAccount,
 }
 
 impl Hedging {
@@ -36,13 +37,15 @@ impl<T> Retries<'_, T> {
             due: None,
             // A call without a time limit loses nothing by waiting.
             may_reuse_backend: call_timeout.is_some() && !self.retrier.is_proxy,
+            account: HedgeAccount::new(self.retrier.tokens.clone()),
         });
     }
 
     /// Waits until another attempt should start beside the open ones, and picks its backend.
     ///
-    /// Poll it together with the open attempts. A hedge uses an attempt and the retry budget, and waits while the budget is
-    /// empty. The future stays pending if no attempt is left, or without [`enable_hedges`](Self::enable_hedges).
+    /// Poll it together with the open attempts, and let a [`Race`](super::Race) choose among their results. A hedge uses an attempt,
+    /// the retry budget and a [token](crate::manual::client#hedges), and goes to a backend that is in service. It waits while one of
+    /// the last three is missing. The future stays pending if no attempt is left, or without [`enable_hedges`](Self::enable_hedges).
     ///
     /// # Cancel safety
     ///
@@ -57,11 +60,13 @@ impl<T> Retries<'_, T> {
     pub fn hedge_failed(&mut self, failure: Failure) {
         let is_throttled = self.refusal.is_some_and(|refusal| refusal.is_throttled);
         let is_stopped = failure.is_permanent() || failure.hint() == Some(Hint::Stop);
-        let starts_at_once = !is_stopped && !is_throttled && self.has_untried();
-        if self.is_unsent(&failure) {
-            self.attempts.note_unsent_hedge();
-        }
+        let starts_at_once = !is_stopped && !is_throttled && self.pick_untried_in_service().is_some();
+        let is_unsent = self.is_unsent(&failure);
         let Some(hedging) = &mut self.hedging else { return };
+        if is_unsent {
+            self.attempts.note_unsent_hedge();
+            hedging.account.refund_unsent();
+        }
         if starts_at_once {
             hedging.due = Some(Instant::now());
         } else if is_stopped || failure.hint().is_some() {
@@ -74,30 +79,50 @@ impl<T> Retries<'_, T> {
         &mut self,
         earliest: impl Fn(Duration) -> Option<Instant>,
     ) -> Pick<T> {
-        while let Some(Hedging { delay, due: Some(due), may_reuse_backend }) = self.hedging {
+        while let Some(due) = self.hedging.as_ref().and_then(|hedging| hedging.due) {
             sleep_until(due).await;
-            let now = Instant::now();
-            let next_due = match earliest(delay) {
-                Some(earliest) if earliest > Instant::now() => Some(earliest),
-                Some(_) if self.attempts.may_hedge() => match self.begin_hedge(may_reuse_backend) {
-                    Some(pick) => return pick,
-                    None => Some(now + HEDGE_RECHECK),
-                },
-                _ => None,
-            };
-            self.hedging = Some(Hedging { delay, due: next_due, may_reuse_backend });
+            let can_pay = self.can_pay_for_hedge();
+            let hedging = self.hedging.as_mut().expect("a hedge is due");
+            match earliest(hedging.delay).filter(|_| self.attempts.may_hedge()) {
+                None => hedging.due = None,
+                Some(earliest) if earliest > Instant::now() => hedging.due = Some(earliest),
+                // A refill wakes one request, which may have no use for the token. So the others ask again too.
+                Some(_) if !can_pay => {
+                    let _ = timeout(HEDGE_RECHECK, poll_fn(|cx| hedging.account.poll_token(cx))).await;
+                }
+                Some(_) => {
+                    hedging.due = Some(Instant::now() + HEDGE_RECHECK);
+                    if let Some(pick) = self.begin_hedge() {
+                        return pick;
+                    }
+                }
+            }
         }
         pending().await
     }
 
+    fn can_pay_for_hedge(&self) -> bool {
+        let Some(Hedging { account, .. }) = &self.hedging else { return false };
+        account.has_token() || account.may_borrow() && self.pick_untried_in_service().is_some()
+    }
+
     /// Returns `None` if the hedge has no backend or no budget yet.
-    fn begin_hedge(&mut self, may_reuse_backend: bool) -> Option<Pick<T>> {
-        self.refusal = None;
-        let pick = match self.pick_another() {
-            None if may_reuse_backend => self.retrier.balancer.pick().ok()?,
+    fn begin_hedge(&mut self) -> Option<Pick<T>> {
+        let pick = match self.pick_untried_in_service() {
+            None if self.hedging.as_ref()?.may_reuse_backend => {
+                self.retrier.balancer.pick_in_service().ok()?
+            }
             untried => untried?,
         };
         self.attempts.hedge(TokioClock::new().now()).ok()?;
+        self.hedging.as_mut()?.account.spend();
+        self.refusal = None;
         Some(self.begin_attempt(pick))
+    }
+
+    fn pick_untried_in_service(&self) -> Option<Pick<T>> {
+        let mut excluded = self.tried.clone();
+        self.retrier.balancer.exclude_out_of_service(&mut excluded);
+        self.pick_usable(&mut excluded)
     }
 }

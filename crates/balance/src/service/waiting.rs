@@ -35,6 +35,9 @@ impl<S: Service<R, Error: Into<BoxError>> + Clone, R> Waiting<S, R> {
         let mut tried = service.history(&request);
         if let Some(attempt) = &attempt {
             attempt.for_each_tried(|id| tried.insert(id));
+            if attempt.is_hedge() {
+                service.balancer.exclude_out_of_service(&mut tried);
+            }
         }
         tried.insert(pick.slot.id);
         let (candidates, error) = match readiness {

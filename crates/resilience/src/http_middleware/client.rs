@@ -2,6 +2,8 @@
 
 pub(super) mod body;
 pub(super) mod error;
+#[cfg(feature = "reqwest")]
+mod lent_body;
 pub(super) mod proof;
 pub(super) mod replay;
 mod routed;
@@ -12,6 +14,7 @@ use std::error::Error;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -23,7 +26,7 @@ use tower_service::Service;
 
 use self::routed::Routed;
 use super::{ByStatus, Classifier, ClientError, ReplayBody, ReplayLayer};
-use crate::route::{Route, hedge_delay};
+use crate::route::{HedgeAccount, HedgeTokens, Route, hedge_delay};
 use crate::{
     BudgetConfig, CallError, Failure, Judge, Pipeline, PipelineLayer, PipelineService, RetryBudget,
     RetryConfig, RetryPolicy, StageError, Stages, TokioClock, Verdict,
@@ -51,7 +54,8 @@ const ATTEMPTS: u32 = 3;
 /// - A request is idempotent if its method is GET, HEAD, OPTIONS, TRACE, PUT or DELETE, or if it has an `Idempotency-Key`
 ///   header. It is retried after an error, a timeout or a status that [`ByStatus`] calls transient.
 /// - If an idempotent request has no response after a third of its time, and at least 10 s, another attempt starts beside it.
-///   The first response wins.
+///   That hedge ends the call only with a success, or for a read with any answer that is not a failure. Ten successful calls
+///   pay for one hedge. The [manual](crate::manual::http#hedges) has the rules.
 /// - Any other request is retried only with proof that it was not sent.
 /// - No retry starts before `Retry-After`. If that is too late, the response is returned at once.
 /// - When retries stop, the last response is returned as `Ok`, whatever its status.
@@ -75,6 +79,8 @@ pub struct ClientLayer {
     /// The user's limit for all attempts.
     limit: Option<Duration>,
     classify: Classifier,
+    /// Shows an outage of a server that has no balancer.
+    unsent_in_a_row: Arc<AtomicU32>,
 }
 
 /// The default stages without their timeout.
@@ -84,6 +90,7 @@ struct Defaults {
     with_deadline: Pipelines,
     /// For gRPC calls without a deadline. No retry starts after 30 s, so that `Retry-After` cannot hold a call for ever.
     without_deadline: Pipelines,
+    tokens: Arc<HedgeTokens>,
 }
 
 /// The same stages for other requests and for idempotent ones.
@@ -110,7 +117,7 @@ impl Pipelines {
 impl ClientLayer {
     /// Creates a layer that makes up to 3 attempts within 30 s, with the default backoff and retry budget.
     ///
-    /// A longer timeout of a reqwest request replaces the 30 s. So does a `grpc-timeout` with [`with_body`](Self::with_body), where a
+    /// The timeout of a reqwest request replaces the 30 s. So does a `grpc-timeout` with [`with_body`](Self::with_body), where a
     /// gRPC call without one has no limit. Set a deadline on each unary call, and keepalive on the channel.
     /// The layer has no circuit breaker, because one client may call many servers.
     ///
@@ -122,8 +129,8 @@ impl ClientLayer {
 
     /// Like [`new`](Self::new), but all attempts end after `limit`, also those of a gRPC call.
     ///
-    /// A `grpc-timeout` replaces the limit. A longer timeout of a reqwest request replaces only the default of 30 s, whether or
-    /// not you have set that here.
+    /// A `grpc-timeout` replaces the limit, and so does a shorter timeout of a reqwest request. A longer one replaces only the
+    /// default of 30 s, whether or not you have set that here.
     ///
     /// # Errors
     ///
@@ -143,16 +150,22 @@ impl ClientLayer {
         };
         let untimed =
             |total| Pipelines::new(Stages::new().retry(retry(total))).expect("these stages are valid");
-        let defaults = Defaults { with_deadline: untimed(Duration::MAX), without_deadline: untimed(TIMEOUT) };
+        let defaults = Defaults {
+            with_deadline: untimed(Duration::MAX),
+            without_deadline: untimed(TIMEOUT),
+            tokens: Arc::default(),
+        };
         let stages = Stages::new().timeout(limit.unwrap_or(TIMEOUT)).retry(retry(Duration::MAX));
         let layer = Self::with_stages(stages).expect("these stages are valid");
         Self { defaults: Some(Arc::new(defaults)), limit, ..layer }
     }
 
     /// Begins the route of a request that has `limit` for all attempts. The user's own stages get no hedges from the layer.
-    fn route(&self, is_idempotent: bool, limit: Option<Duration>) -> Route {
-        let is_hedged = is_idempotent && self.defaults.is_some();
-        Route::new(is_hedged.then(|| hedge_delay(limit, ATTEMPTS)))
+    fn route(&self, is_idempotent: bool, is_read: bool, limit: Option<Duration>) -> Route {
+        let account = self.defaults.as_ref().map(|defaults| HedgeAccount::new(defaults.tokens.clone()));
+        let is_hedged = is_idempotent && account.is_some();
+        let delay = is_hedged.then(|| hedge_delay(limit, ATTEMPTS));
+        Route::new(delay, is_read, account, self.unsent_in_a_row.clone())
     }
 
     /// Creates a layer from your own stages, such as an attempt timeout or a circuit breaker.
@@ -171,6 +184,7 @@ impl ClientLayer {
             defaults: None,
             limit: None,
             classify: ByStatus::classify,
+            unsent_in_a_row: Arc::default(),
         })
     }
 
@@ -225,7 +239,8 @@ where
 
     fn call(&mut self, mut request: Request<In>) -> Self::Future {
         let is_idempotent = proof::is_idempotent(request.method(), request.headers());
-        let route = self.layer.route(is_idempotent, self.layer.limit.or(Some(TIMEOUT)));
+        let is_read = proof::is_read(request.method(), request.headers(), false);
+        let route = self.layer.route(is_idempotent, is_read, self.layer.limit.or(Some(TIMEOUT)));
         let judge = ByResponse {
             connection: watch_connection(&mut request),
             route: route.clone(),

@@ -6,6 +6,7 @@ use http::header::{AsHeaderName, DATE, RETRY_AFTER};
 use http::{HeaderMap, Response, StatusCode};
 use quorate_core::Outcome;
 
+use crate::route::{Answer, Standing};
 use crate::{Failure, Hint, Judge, Verdict};
 
 /// A result classifier for HTTP and gRPC responses, for [`PipelineLayer::classify`](crate::PipelineLayer::classify).
@@ -16,7 +17,7 @@ use crate::{Failure, Hint, Judge, Verdict};
 /// | 429, 503 | `RESOURCE_EXHAUSTED`, `UNAVAILABLE` | transient failure from overload |
 /// | 408, and 5xx not listed elsewhere | | transient failure |
 /// | | `UNKNOWN`, `DEADLINE_EXCEEDED`, `INTERNAL`, `DATA_LOSS` | permanent failure |
-/// | other 4xx, 501, 505 | others | neither: not retried, and not counted by a circuit breaker |
+/// | other 4xx, 501, 505 | others | [`Verdict::IGNORE`]: not retried, and a success for a circuit breaker |
 ///
 /// An `Err` is a transient failure. Each failure has an unknown outcome, because no status proves that a request had no
 /// effect. `Retry-After` and `grpc-retry-pushback-ms` become its [`Hint`]. A date is taken relative to the response's
@@ -60,6 +61,30 @@ impl<B, E> Judge<Response<B>, E> for ByStatus {
 /// Whether the server asks this caller to slow down, which is no fault of the server.
 pub fn is_throttled(status: StatusCode, headers: &HeaderMap) -> bool {
     matches!((status.as_u16(), text(headers, "grpc-status")), (408 | 429, _) | (200, Some("8")))
+}
+
+/// Decides what a response with this `verdict` may do among the concurrent attempts of its call.
+///
+/// A classifier says what to retry, so a proxy's may pass on 429 like any answer. A response therefore ends the call at once only
+/// if [`ByStatus`] finds no failure either.
+pub fn weigh(verdict: Verdict, status: StatusCode, headers: &HeaderMap, is_read: bool) -> Answer {
+    let by_status = ByStatus::classify(status, headers);
+    let standing = match (verdict, by_status) {
+        (Verdict::Failure(failure), _) if !failure.is_permanent() => Standing::Provisional,
+        (Verdict::Failure(_), _) | (_, Verdict::Failure(_)) => Standing::Final,
+        (_, Verdict::Success) => Standing::Decisive,
+        _ if is_read => Standing::Decisive,
+        // The server is working on another attempt. That may be a later one, if this one waited in a queue.
+        _ if status == StatusCode::CONFLICT => Standing::Provisional,
+        _ => Standing::Final,
+    };
+    let is_failure = matches!(verdict, Verdict::Failure(_));
+    Answer {
+        verdict,
+        standing,
+        is_success: !is_failure && by_status == Verdict::Success,
+        is_throttled: is_failure && is_throttled(status, headers),
+    }
 }
 
 pub(super) fn classify(status: u16, grpc_status: Option<&str>, headers: &HeaderMap) -> Verdict {

@@ -13,10 +13,12 @@ use std::task::{Context, Poll, ready};
 use pin_project_lite::pin_project;
 use quorate_core::Time;
 
+use self::racing::Finish;
 use super::fallback::or_answer;
 use super::flow::{Flow, Next, release};
 use super::sleeping::{is_over, set_sleep, wakes_at};
 use super::{ByResult, CallContext, CallError, Judge, Pipeline, Verdict};
+use crate::route::Race;
 use crate::{Caller, Deadline, Timer};
 
 impl<C: Timer> Pipeline<C> {
@@ -141,7 +143,10 @@ pin_project! {
         // Field order is drop order: operations stop before their permits are released.
         #[pin]
         request: Option<Op::Future>,
+        // Oldest first.
         hedges: Vec<Pin<Box<Op::Future>>>,
+        // Present once `ClientLayer` has hedged the attempt.
+        race: Option<Box<Race<Finish<Op::Output, Op::Error>>>>,
         #[pin]
         sleep: Option<C::Sleep>,
         sleep_until: Time,
@@ -191,6 +196,7 @@ where
         Self {
             request: None,
             hedges: Vec::new(),
+            race: None,
             sleep: None,
             sleep_until: Time::MAX,
             op,
@@ -320,8 +326,8 @@ where
     where
         J2: Judge<Op::Output, Op::Error>,
     {
-        let Self { request, hedges, sleep, sleep_until, op, phase, settled, earlier, flow, .. } = self;
-        Call { request, hedges, sleep, sleep_until, op, judge, phase, settled, earlier, flow }
+        let Self { request, hedges, race, sleep, sleep_until, op, phase, settled, earlier, flow, .. } = self;
+        Call { request, hedges, race, sleep, sleep_until, op, judge, phase, settled, earlier, flow }
     }
 
     /// Sets the result classifier.

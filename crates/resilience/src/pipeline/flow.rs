@@ -53,6 +53,8 @@ pub(super) struct Flow<P: Deref<Target = Pipeline<C>>, C: Clock> {
     hedge_at: Time,
     /// Whether a hedge waits only for the operation's capacity.
     pub(super) is_hedge_due: bool,
+    /// Whether a hedge of `ClientLayer` waits for a token.
+    awaits_token: bool,
     /// Whether the attempt had to wait for the operation's capacity.
     lacked_capacity: bool,
     /// Whether any request has failed permanently.
@@ -137,6 +139,7 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
             hedges_made: 0,
             hedge_at: Time::MAX,
             is_hedge_due: false,
+            awaits_token: false,
             lacked_capacity: false,
             is_permanent: false,
             hint: None,
@@ -233,6 +236,7 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
     fn stop_hedging(&mut self) {
         self.hedge_at = Time::MAX;
         self.is_hedge_due = false;
+        self.awaits_token = false;
     }
 
     /// Returns the context for the hedge that is due, if it is allowed.
@@ -272,13 +276,28 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         self.is_stale |= needs_time;
         self.has_operation_run &= needs_time || self.plan.needs_end_time;
         let now = self.now();
-        let mut failure = match verdict {
+        let failure = match verdict {
             Verdict::Success | Verdict::Neither => {
                 let ended = if verdict == Verdict::Success { Ended::Success } else { Ended::Abandoned };
                 return Next::Over(self.answered(hedge, result, ended));
             }
             Verdict::Failure(failure) => failure,
         };
+        let (failure, endings) = self.record_failure(hedge, now, failure, has_other_requests);
+        if has_other_requests {
+            return Next::Wait(result.err());
+        }
+        self.failed_attempt(AttemptFailure::Failed(result), failure, endings)
+    }
+
+    /// Releases a failed request. Returns the failure, marked if it was a timeout, and each level's result.
+    fn record_failure(
+        &mut self,
+        hedge: Option<usize>,
+        now: Time,
+        mut failure: Failure,
+        has_other_requests: bool,
+    ) -> (Failure, Endings) {
         self.has_unknown_outcome |= failure.outcome() == Outcome::Unknown;
         let endings = if failure.is_own_rejection() {
             [Ended::Abandoned; 3]
@@ -303,11 +322,7 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
             self.is_permanent = true;
             self.stop_hedging();
         }
-        if has_other_requests {
-            self.replace_failed_attempt(now, &failure);
-            return Next::Wait(result.err());
-        }
-        self.failed_attempt(AttemptFailure::Failed(result), failure, endings)
+        (failure, endings)
     }
 
     /// Handles a request's timeout. `has_other_requests` says whether more are in flight.
@@ -331,7 +346,7 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         let level = &self.plan.levels[REQUEST];
         match hedge {
             None => self.request.leave(level, now, ended),
-            Some(index) => self.hedges.swap_remove(index).leave(level, now, ended),
+            Some(index) => self.hedges.remove(index).leave(level, now, ended),
         }
     }
 

@@ -20,7 +20,7 @@ pub(crate) struct RetryState {
     /// The attempts that do not count towards the limit.
     failovers: u32,
     /// Whether a hedge was not sent, so that the next one takes over its attempt and its charge.
-    pub(super) has_unsent_hedge: bool,
+    has_unsent_hedge: bool,
     /// The end of the `Retry-After` of a backend that was left for another.
     postponed: Time,
     /// Each retry must start before this time.
@@ -48,6 +48,11 @@ impl RetryState {
         self.made - self.failovers < policy.config.attempts
     }
 
+    /// Whether the attempt limit allows a hedge.
+    pub(crate) fn may_hedge(&self, policy: &RetryPolicy) -> bool {
+        self.has_unsent_hedge || self.has_attempts_left(policy)
+    }
+
     /// Begins an attempt beside those that are still open.
     pub(crate) fn hedge(&mut self, policy: &RetryPolicy, now: Time) -> Result<(), NoRetry> {
         if std::mem::take(&mut self.has_unsent_hedge) {
@@ -71,7 +76,7 @@ impl RetryState {
         policy: &RetryPolicy,
         now: Time,
         failure: Failure,
-        Repeat { target, is_unsent }: Repeat,
+        Repeat { target, is_unsent, is_outage, lacks_token }: Repeat,
         rng: impl FnOnce() -> Rng,
     ) -> Result<Duration, NoRetry> {
         check_retryable(policy, failure)?;
@@ -84,9 +89,13 @@ impl RetryState {
         if now + pause >= self.end {
             return Err(NoRetry::Deadline);
         }
-        // As in gRPC proposal A6, each repeat of a request that may have reached a server is charged. The budget comes
-        // last, so that it pays only for a retry that happens.
-        if !is_unsent {
+        if lacks_token {
+            return Err(NoRetry::Budget);
+        }
+        // As in gRPC proposal A6, each repeat of a request that may have reached a server is charged. In an outage, so are the
+        // others, which would only multiply the connection attempts. The budget comes last, so that it pays only for a retry
+        // that happens.
+        if !is_unsent || is_outage {
             if let Some(budget) = &policy.budget {
                 self.charge = Some(budget.withdraw(now, Some(&failure)).ok_or(NoRetry::Budget)?);
             }

@@ -30,6 +30,12 @@ pub struct ReplayBody {
     bytes_read: u64,
     /// What is left of a large frame. It goes out in slices, so that a slow upload shows progress.
     rest: Bytes,
+    /// How many frames and slices this attempt has read.
+    pieces_read: u64,
+    /// How long the call's timer had run when this attempt began. The attempt's progress does not give that time back.
+    time_used: Duration,
+    /// The uploads of the attempts that began before this one.
+    earlier: Vec<Arc<Mutex<Progress>>>,
 }
 
 /// The caller's request body. Frames are recorded until the last clone is dropped.
@@ -55,6 +61,11 @@ struct Source {
     /// The bytes that may still be recorded, or `None` once recording has stopped.
     room: Option<usize>,
     last_frame: Option<Instant>,
+    /// The most frames and slices that any attempt has read.
+    pieces_read_max: u64,
+    timer_start: Instant,
+    /// Whether an attempt has handed over more than the replay limit at once, so that its upload cannot be observed.
+    has_hidden_upload: bool,
     /// The attempts that wait for a frame. `body` wakes only the one that polled it last.
     waiting: Vec<Waker>,
 }
@@ -65,6 +76,7 @@ struct Progress {
     has_failed: bool,
     is_answered: bool,
     is_aborted: bool,
+    is_dropped: bool,
     last_frame: Option<Instant>,
     /// Set while the attempt waits for the caller's body.
     waker: Option<Waker>,
@@ -111,6 +123,9 @@ impl Replay {
             discarded: 0,
             room,
             last_frame: None,
+            pieces_read_max: 0,
+            timer_start: Instant::now(),
+            has_hidden_upload: false,
             waiting: Vec::new(),
         };
         Self(Arc::new(Recording { source: Arc::new(Mutex::new(source)), uploads: Mutex::default() }))
@@ -123,10 +138,23 @@ impl Replay {
         for earlier in uploads.iter() {
             abort_if(earlier, true);
         }
+        let earlier = uploads.clone();
         uploads.push(progress.clone());
+        drop(uploads);
         let upload = Upload(progress.clone());
         let source = self.0.source.clone();
-        (ReplayBody { source, progress, frames_read: 0, bytes_read: 0, rest: Bytes::new() }, upload)
+        let time_used = self.timer_start().elapsed();
+        let body = ReplayBody {
+            source,
+            progress,
+            frames_read: 0,
+            bytes_read: 0,
+            rest: Bytes::new(),
+            pieces_read: 0,
+            time_used,
+            earlier,
+        };
+        (body, upload)
     }
 
     /// Starts an attempt's request. `left` is the time until the caller's deadline.
@@ -152,12 +180,22 @@ impl Replay {
         source.discarded == 0 && !source.has_failed
     }
 
+    /// Whether another attempt can send the whole body, without taking bandwidth from a large upload that may be advancing.
+    pub fn allows_hedge(&self) -> bool {
+        self.is_replayable() && !lock(&self.0.source).has_hidden_upload
+    }
+
+    /// When the call's timer starts. An upload moves it while it gets further than any attempt before.
+    pub fn timer_start(&self) -> Instant {
+        lock(&self.0.source).timer_start
+    }
+
     /// Whether the caller's body returned an error, which is no fault of the server.
     pub fn has_failed(&self) -> bool {
         lock(&self.0.source).has_failed
     }
 
-    /// When the caller's body last produced a frame.
+    /// When an attempt last got a new frame from the caller, or a further slice of a large one.
     pub fn last_frame(&self) -> Option<Instant> {
         lock(&self.0.source).last_frame
     }
@@ -175,13 +213,12 @@ impl Upload {
     /// A connection error alone does not prove that nothing was sent: the inner client may have followed a redirect.
     /// `is_direct` says that it follows none.
     pub fn classify(&self, error: &(dyn Error + 'static), is_direct: bool) -> Failure {
-        let is_before_sending = || proof::causes(error).any(proof::is_before_sending);
         let declared = proof::declares_not_sent(error);
         let is_refused =
             is_direct && declared.is_none() && !self.has_failed() && proof::is_refused_stream(error);
         if proof::is_invalid_request(error) {
             Failure::permanent(if self.was_read() { Outcome::Unknown } else { Outcome::NotDone })
-        } else if is_refused || (!self.was_read() && declared.unwrap_or_else(is_before_sending)) {
+        } else if is_refused || (!self.was_read() && proof::is_unsent(error)) {
             Failure::new(Outcome::NotDone)
         } else if proof::is_timeout(error) {
             Failure::timeout()
@@ -233,9 +270,11 @@ fn abort_if(progress: &Mutex<Progress>, is_answered: bool) {
 }
 
 impl Source {
+    /// `is_hedge` says that an earlier attempt still reads the body. Beyond the replay limit, only that attempt continues.
     fn poll_frame(
         &mut self,
         number: usize,
+        is_hedge: bool,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let index = if self.has_failed { None } else { number.checked_sub(self.discarded) };
@@ -246,6 +285,9 @@ impl Source {
             return Poll::Ready(Some(Ok(copy(frame))));
         }
         let Some(body) = &mut self.body else { return Poll::Ready(None) };
+        if is_hedge && self.room.is_none() {
+            return Poll::Ready(Some(Err(NotReplayable.into())));
+        }
         let Poll::Ready(next) = Pin::new(&mut *body).poll_frame(cx) else {
             if !self.waiting.iter().any(|waker| waker.will_wake(cx.waker())) {
                 self.waiting.push(cx.waker().clone());
@@ -257,37 +299,76 @@ impl Source {
         }
         self.last_frame = Some(Instant::now());
         match &next {
-            Some(Ok(frame)) => self.record(frame),
+            Some(Ok(frame)) => self.record(frame, is_hedge),
             Some(Err(_)) => self.has_failed = true,
             None => {}
         }
         Poll::Ready(next)
     }
 
-    fn record(&mut self, frame: &Frame<Bytes>) {
+    fn record(&mut self, frame: &Frame<Bytes>, is_hedge: bool) {
         // Empty frames cost a byte, so that their number is bounded too.
         let cost = frame.data_ref().map_or(0, |data| data.len().max(1));
         self.room = self.room.and_then(|room| room.checked_sub(cost));
-        match self.room {
-            Some(_) => self.frames.push(copy(frame)),
-            None => self.discarded += mem::take(&mut self.frames).len() + 1,
+        if self.room.is_some() || is_hedge {
+            self.frames.push(copy(frame));
+        } else {
+            self.discarded += mem::take(&mut self.frames).len() + 1;
         }
     }
 }
 
 impl ReplayBody {
-    /// Returns the whole body if it is one frame in memory, and too small to need slices. The attempt then counts as sent.
+    /// Returns the whole body if it is one frame of at most `bytes_max` in memory. The attempt then counts as sent.
+    ///
+    /// # Errors
+    ///
+    /// The error of the caller's body.
     #[cfg(feature = "reqwest")]
-    pub(super) fn to_bytes(&self) -> Option<Bytes> {
-        let source = lock(&self.source);
-        let ([frame], None, 0, false) =
-            (&source.frames[..], &source.body, source.discarded, source.has_failed)
-        else {
-            return None;
+    pub(super) fn to_bytes(&self, bytes_max: usize) -> Result<Option<Bytes>, BoxError> {
+        let mut source = lock(&self.source);
+        // A body such as `Full` has its only frame ready. The frame is recorded, so nothing is lost if more follow.
+        if source.size.exact().is_some() && source.room.is_some() && source.frames.is_empty() {
+            let first = source.poll_frame(0, false, &mut Context::from_waker(Waker::noop()));
+            if let Poll::Ready(Some(Err(error))) = first {
+                return Err(error);
+            }
+        }
+        let is_complete = source.body.is_none() && source.discarded == 0 && !source.has_failed;
+        let bytes = match &source.frames[..] {
+            [] => Some(Bytes::new()),
+            [frame] => frame.data_ref().cloned(),
+            _ => None,
         };
-        let bytes = frame.data_ref().filter(|bytes| bytes.len() <= super::REPLAY_LIMIT)?;
+        let Some(bytes) = bytes.filter(|bytes| is_complete && bytes.len() <= bytes_max) else {
+            return Ok(None);
+        };
+        source.has_hidden_upload |= bytes.len() > super::REPLAY_LIMIT;
         lock(&self.progress).was_read = true;
-        Some(bytes.clone())
+        Ok(Some(bytes))
+    }
+
+    /// Notes that the result of [`to_bytes`](Self::to_bytes) has reached no server.
+    #[cfg(feature = "reqwest")]
+    pub(super) fn mark_unsent(&self) {
+        lock(&self.progress).was_read = false;
+    }
+
+    /// Whether an earlier attempt is reading the body.
+    fn is_hedge(&self) -> bool {
+        self.earlier.iter().any(|earlier| {
+            let earlier = lock(earlier);
+            earlier.was_read && !earlier.is_aborted && !earlier.is_dropped
+        })
+    }
+
+    fn note_piece(&mut self) {
+        self.pieces_read += 1;
+        let mut source = lock(&self.source);
+        if self.pieces_read > source.pieces_read_max {
+            source.pieces_read_max = self.pieces_read;
+            source.timer_start = source.timer_start.max(Instant::now() - self.time_used);
+        }
     }
 
     fn wake_others(&self) {
@@ -315,7 +396,13 @@ impl Body for ReplayBody {
             progress.waker = Some(cx.waker().clone());
         }
         let mut next = if self.rest.is_empty() {
-            let next = std::task::ready!(lock(&self.source).poll_frame(self.frames_read, cx));
+            let is_hedge = self.is_hedge();
+            let polled = lock(&self.source).poll_frame(self.frames_read, is_hedge, cx);
+            let Poll::Ready(next) = polled else {
+                // The next frame is the caller's own progress, which starts the timer again.
+                self.time_used = Duration::ZERO;
+                return Poll::Pending;
+            };
             if matches!(next, Some(Ok(_))) {
                 self.frames_read += 1;
             }
@@ -330,6 +417,7 @@ impl Body for ReplayBody {
             }
             self.bytes_read += data.len() as u64;
         }
+        self.note_piece();
         self.wake_others();
         let mut progress = lock(&self.progress);
         progress.has_failed |= matches!(next, Some(Err(_)));
@@ -362,7 +450,11 @@ impl Body for ReplayBody {
 
 impl Drop for ReplayBody {
     fn drop(&mut self) {
-        lock(&self.progress).waker = None;
+        {
+            let mut progress = lock(&self.progress);
+            progress.waker = None;
+            progress.is_dropped = true;
+        }
         self.wake_others();
     }
 }

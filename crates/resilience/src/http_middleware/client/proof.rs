@@ -16,6 +16,11 @@ pub fn is_idempotent(method: &Method, headers: &HeaderMap) -> bool {
     method.is_idempotent() || headers.contains_key("idempotency-key")
 }
 
+/// Whether a duplicate cannot change the request's answer. `is_declared` says that the user has declared it idempotent.
+pub fn is_read(method: &Method, headers: &HeaderMap, is_declared: bool) -> bool {
+    method == Method::GET || method == Method::HEAD || is_declared && is_grpc(headers)
+}
+
 /// Whether the request is a gRPC call.
 pub fn is_grpc(headers: &HeaderMap) -> bool {
     headers.get(CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"))
@@ -48,6 +53,11 @@ pub(in crate::http_middleware) fn declares_not_sent(error: &(dyn Error + 'static
     outcome.map(|outcome| outcome == Outcome::NotDone)
 }
 
+/// Whether the error arose before its request was sent. That request may have been a redirect's.
+pub(super) fn is_unsent(error: &(dyn Error + 'static)) -> bool {
+    declares_not_sent(error).unwrap_or_else(|| causes(error).any(is_before_sending))
+}
+
 /// Whether this error itself is a failure to connect.
 pub(super) fn is_connect(error: &(dyn Error + 'static)) -> bool {
     error.downcast_ref().is_some_and(hyper_util::client::legacy::Error::is_connect)
@@ -57,7 +67,7 @@ pub(super) fn is_connect(error: &(dyn Error + 'static)) -> bool {
 }
 
 /// Whether this error is a failure to connect, or a request that its connection never took.
-pub(super) fn is_before_sending(error: &(dyn Error + 'static)) -> bool {
+fn is_before_sending(error: &(dyn Error + 'static)) -> bool {
     #[cfg(feature = "tonic")]
     if error.is::<tonic::ConnectError>() {
         return true;

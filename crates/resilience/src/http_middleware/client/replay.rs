@@ -70,7 +70,7 @@ where
     S: Service<Request<B>, Response = Response<Out>, Error: Into<BoxError>, Future: Send>,
     S: Clone + Send + 'static,
 {
-    /// The inner service must be ready. `request_timeout` is that of a reqwest request, which reqwest applies to each attempt.
+    /// The inner service must be ready. `request_timeout` is that of a reqwest request, which covers all attempts.
     pub(super) fn send(
         &mut self,
         parts: Parts,
@@ -78,23 +78,28 @@ where
         request_timeout: Option<Duration>,
     ) -> BoxFuture<Result<Response<GuardedBody<Out>>, ClientError>> {
         let ReplayLayer { layer, wrap, is_idempotent, .. } = &self.layer;
-        let is_idempotent = proof::is_idempotent(&parts.method, &parts.headers) || is_idempotent(&parts);
+        let is_declared = is_idempotent(&parts);
+        let is_idempotent = is_declared || proof::is_idempotent(&parts.method, &parts.headers);
+        let is_read = proof::is_read(&parts.method, &parts.headers, is_declared);
         let is_grpc = proof::is_grpc(&parts.headers);
         // Setting the default limit must not cut a request that has a longer timeout of its own.
         let yields_to_request = layer.limit == Some(TIMEOUT) && request_timeout.is_some();
         let layer_limit = if yields_to_request { None } else { layer.limit };
         let mut limit = proof::grpc_timeout(&parts.headers).or(layer_limit);
+        if let Some(timeout) = request_timeout {
+            limit = Some(limit.map_or(timeout, |limit| limit.min(timeout)));
+        }
         let mut pipelines = &layer.pipelines;
         if let Some(defaults) = &layer.defaults {
             // A gRPC call may be a quiet stream, so it has no default limit.
             let default = if is_grpc { None } else { Some(TIMEOUT) };
-            limit = limit.or(request_timeout.map(|timeout| timeout.max(TIMEOUT))).or(default);
+            limit = limit.or(default);
             pipelines = if limit.is_some() { &defaults.with_deadline } else { &defaults.without_deadline };
         }
         let now = TokioClock::new().now();
         let deadline = limit.map(|limit| Deadline::after(now, limit)).unwrap_or_default();
         let context = move |_: Time, _: &Request<Replay>| (Caller::default(), deadline);
-        let route = layer.route(is_idempotent, limit);
+        let route = layer.route(is_idempotent, is_read, limit);
         let judge = ByAttempt { body: body.clone(), route: route.clone(), classify: layer.classify };
         let clone = self.inner.clone();
         let inner =
@@ -224,10 +229,10 @@ impl<B> Judge<Response<B>, Failed> for ByAttempt {
     }
 
     fn allows_hedge(&self) -> bool {
-        // An upload that advances is not stuck. If it outgrew the replay limit beside a hedge, one of the two would break.
+        // An upload that advances is not stuck.
         let delay = self.route.hedge_delay().unwrap_or_default();
         let is_uploading = self.body.last_frame().is_some_and(|last_frame| last_frame.elapsed() < delay);
-        self.body.is_replayable() && !is_uploading
+        self.body.allows_hedge() && !is_uploading
     }
 }
 

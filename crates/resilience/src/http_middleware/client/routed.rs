@@ -8,9 +8,8 @@ use pin_project_lite::pin_project;
 use tower_service::Service;
 
 use super::BoxError;
-use crate::Verdict;
 use crate::http_middleware::Classifier;
-use crate::http_middleware::status::is_throttled;
+use crate::http_middleware::status::weigh;
 use crate::route::{Attempt, Route};
 
 /// The inner service of one request. Its errors are boxed, so that their causes can be inspected.
@@ -60,9 +59,8 @@ impl<F: Future<Output = Result<Response<B>, E>>, B, E: Into<BoxError>> Future fo
         match &result {
             Ok(response) => {
                 let verdict = (this.classify)(response.status(), response.headers());
-                let is_failure = matches!(verdict, Verdict::Failure(_));
-                let is_throttled = is_failure && is_throttled(response.status(), response.headers());
-                this.attempt.end_with_response(verdict, is_throttled);
+                let answer = weigh(verdict, response.status(), response.headers(), this.attempt.is_read());
+                this.attempt.end_with_response(answer);
             }
             Err(_) => this.attempt.end_without_response(),
         }

@@ -1,21 +1,52 @@
 //! Conversions between reqwest's types and those of `http`.
 
+use std::future::poll_fn;
+use std::pin::pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use http::request::Parts;
 use http::{Request, Response};
 use http_body::Body;
 use reqwest::{ResponseBuilderExt, Url};
+use tokio::time::Instant;
 use tower_layer::Layer;
 use tower_service::Service;
 
 use super::body::Replay;
 use super::error::Summary;
+use super::lent_body::LentBody;
 use super::{BoxError, BoxFuture, ClientError, ClientService, REPLAY_LIMIT, ReplayBody, proof};
 
 /// Lets a reqwest client take `http` requests.
 #[derive(Clone, Debug)]
-pub struct Reqwest<S>(pub S);
+pub struct Reqwest<S> {
+    inner: S,
+    /// A longer body goes to reqwest as a stream, which shows the caller's timers that the upload advances.
+    bytes_max: usize,
+    /// The same for a request with a timeout of its own, which no upload extends.
+    timed_bytes_max: usize,
+    /// When the request's own timeout ends. reqwest would start it again for each attempt.
+    deadline: Option<Instant>,
+}
+
+impl<S> Reqwest<S> {
+    /// For the balanced client, whose timers follow a long upload.
+    pub fn new(inner: S, replay_limit: usize, attempt_timeout: Option<Duration>) -> Self {
+        let bytes_max = replay_limit.max(REPLAY_LIMIT);
+        let timed_bytes_max = if attempt_timeout.is_some() { bytes_max } else { usize::MAX };
+        Self { inner, bytes_max, timed_bytes_max, deadline: None }
+    }
+
+    /// Converts the head, and gives it the time that is left.
+    fn convert(&self, head: Parts) -> Result<reqwest::Request, BoxError> {
+        let mut request = reqwest::Request::try_from(Request::from_parts(head, reqwest::Body::default()))?;
+        if let Some(deadline) = self.deadline {
+            *request.timeout_mut() = Some(deadline.saturating_duration_since(Instant::now()));
+        }
+        Ok(request)
+    }
+}
 
 impl<S> Service<Request<ReplayBody>> for Reqwest<S>
 where
@@ -26,26 +57,70 @@ where
     type Future = BoxFuture<Result<Self::Response, BoxError>>;
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
-        self.0.poll_ready(cx).map_err(Into::into)
+        self.inner.poll_ready(cx).map_err(Into::into)
     }
 
     fn call(&mut self, request: Request<ReplayBody>) -> Self::Future {
-        // reqwest repeats a body after 307 and 308 only if it has the bytes. But then nothing shows whether they were
-        // sent, which decides whether a request that is not idempotent may be retried.
-        let is_idempotent = proof::is_idempotent(request.method(), request.headers());
-        let request = request.map(|body| match is_idempotent.then(|| body.to_bytes()).flatten() {
-            Some(bytes) => reqwest::Body::from(bytes),
-            None => reqwest::Body::wrap(body),
-        });
-        let response = reqwest::Request::try_from(request).map(|request| self.0.call(request));
-        Box::pin(async move {
-            let response = response?.await.map_err(Into::into)?;
-            let url = response.url().clone();
-            let mut response = Response::from(response);
-            response.extensions_mut().insert(url);
-            Ok(response)
-        })
+        self.start(request).unwrap_or_else(|error| Box::pin(std::future::ready(Err(error))))
     }
+}
+
+impl<S> Reqwest<S>
+where
+    S: Service<reqwest::Request, Response = reqwest::Response, Error: Into<BoxError>, Future: Send + 'static>,
+{
+    fn start(&mut self, request: Request<ReplayBody>) -> Result<Sending, BoxError> {
+        let (mut head, body) = request.into_parts();
+        let mut lent = LentBody::new(&mut head.extensions);
+        let mut request = self.convert(head)?;
+        let bytes_max = if request.timeout().is_some() { self.timed_bytes_max } else { self.bytes_max };
+        // reqwest repeats a request after 307, 308 or a refused HTTP/2 stream only if it has the bytes.
+        let Some(bytes) = body.to_bytes(bytes_max)? else {
+            *request.body_mut() = Some(reqwest::Body::wrap(body));
+            let response = self.inner.call(request);
+            return Ok(Box::pin(async move { response.await.map(to_http).map_err(Into::into) }));
+        };
+        *request.body_mut() = Some(lent.lend(bytes));
+        let response = self.inner.call(request);
+        Ok(Box::pin(await_lent(async move { response.await.map_err(Into::into) }, lent, body)))
+    }
+}
+
+type Sending = BoxFuture<Result<Response<reqwest::Body>, BoxError>>;
+
+/// Awaits the response to a body of bytes, and tells `body` if an error proves that the request was not sent.
+async fn await_lent(
+    response: impl Future<Output = Result<reqwest::Response, BoxError>>,
+    lent: LentBody,
+    body: ReplayBody,
+) -> Result<Response<reqwest::Body>, BoxError> {
+    let mut response = pin!(response);
+    let mut has_waited = false;
+    let mut is_first_request = true;
+    let result = poll_fn(|cx| {
+        // The poll that fails may drop the bytes itself, so the check comes before it.
+        is_first_request = !has_waited || lent.is_kept();
+        let polled = response.as_mut().poll(cx);
+        has_waited |= polled.is_pending();
+        polled
+    })
+    .await;
+    let error = match result {
+        Ok(response) => return Ok(to_http(response)),
+        Err(error) => error,
+    };
+    let is_refused_at_once = !has_waited && proof::is_invalid_request(&*error);
+    if is_refused_at_once || is_first_request && proof::is_unsent(&*error) {
+        body.mark_unsent();
+    }
+    Err(error)
+}
+
+fn to_http(response: reqwest::Response) -> Response<reqwest::Body> {
+    let url = response.url().clone();
+    let mut response = Response::from(response);
+    response.extensions_mut().insert(url);
+    response
 }
 
 /// Splits a request into its head and its body.
@@ -97,7 +172,13 @@ where
         let clone = self.inner.clone();
         let url = request.url().clone();
         let limit = request.timeout().copied();
-        let ready = Reqwest(std::mem::replace(&mut self.inner, clone));
+        let deadline = limit.and_then(|limit| Instant::now().checked_add(limit));
+        let ready = Reqwest {
+            inner: std::mem::replace(&mut self.inner, clone),
+            bytes_max: usize::MAX,
+            timed_bytes_max: usize::MAX,
+            deadline,
+        };
         let mut service = self.layer.clone().with_body(|body| body).layer(ready);
         let response =
             from_reqwest(request, REPLAY_LIMIT).map(|(parts, body)| service.send(parts, body, limit));

@@ -8,7 +8,14 @@ use std::task::{Context, Poll};
 use super::{Call, Operation, Phase};
 use crate::pipeline::flow::Next;
 use crate::pipeline::sleeping::wakes_at;
+use crate::route::{Answer, HedgeAccount, Race, Standing};
 use crate::{Judge, Pipeline, Timer, Verdict};
+
+/// How one of the concurrent attempts of `ClientLayer` has ended.
+pub(super) enum Finish<T, E> {
+    Result { result: Result<T, E>, verdict: Verdict, answer: Option<Answer> },
+    TimedOut,
+}
 
 impl<P, C, Op, J> Call<P, C, Op, J>
 where
@@ -64,7 +71,7 @@ where
                 }
             }
             if let Some((index, result)) = ready {
-                drop(this.hedges.swap_remove(index));
+                drop(this.hedges.remove(index));
                 return Poll::Ready(self.on_result(Some(index), result));
             }
             // All requests are pending, so the cached time becomes stale.
@@ -72,11 +79,18 @@ where
             if this.flow.is_hedge_due {
                 if let Poll::Ready(capacity) = this.op.poll_capacity(cx) {
                     match this.flow.hedge(capacity.is_ok() && this.judge.allows_hedge()) {
-                        Some(context) => this.hedges.push(Box::pin(this.op.start(context))),
+                        Some(context) => {
+                            if this.flow.hedged_route().is_some() {
+                                this.race.get_or_insert_with(race_of_first_attempt).begin();
+                            }
+                            this.hedges.push(Box::pin(this.op.start(context)));
+                        }
                         None => this.op.stand_back(),
                     }
                     continue;
                 }
+            } else if this.flow.poll_token(cx) {
+                continue;
             } else {
                 // A hedge may have been called off while it waited for capacity.
                 this.op.stand_back();
@@ -99,13 +113,11 @@ where
     ) -> Next<Op::Output, Op::Error> {
         let mut this = self.as_mut().project();
         let verdict = this.judge.judge(&result);
-        let is_final = match verdict {
-            // Among the hedges of `ClientLayer`, the first response wins unless a retry could improve on it.
-            Verdict::Failure(failure) => {
-                failure.is_permanent() && result.is_ok() && this.flow.hedged_route().is_some()
-            }
-            _ => true,
-        };
+        if this.race.is_some() {
+            let answer = this.flow.route.as_ref().filter(|_| result.is_ok()).and_then(|route| route.latest());
+            return self.finish_in_race(hedge, Finish::Result { result, verdict, answer });
+        }
+        let is_final = !matches!(verdict, Verdict::Failure(_));
         let has_other_requests = !is_final && (this.request.is_some() || !this.hedges.is_empty());
         if is_final {
             // Cancel the losing requests before releasing their gates.
@@ -118,13 +130,62 @@ where
     /// Cancels one timed-out request, if any.
     fn on_timeout(mut self: Pin<&mut Self>) -> Option<Next<Op::Output, Op::Error>> {
         let mut this = self.as_mut().project();
-        if this.request.is_some() && this.flow.is_due(None) {
+        let hedge = if this.request.is_some() && this.flow.is_due(None) {
             this.request.set(None);
-            return Some(this.flow.on_timeout(None, !this.hedges.is_empty()));
+            None
+        } else {
+            let index = (0..this.hedges.len()).find(|index| this.flow.is_due(Some(*index)))?;
+            drop(this.hedges.remove(index));
+            Some(index)
+        };
+        if this.race.is_some() {
+            return Some(self.finish_in_race(hedge, Finish::TimedOut));
         }
-        let index = (0..this.hedges.len()).find(|index| this.flow.is_due(Some(*index)))?;
-        drop(this.hedges.swap_remove(index));
         let has_other_requests = this.request.is_some() || !this.hedges.is_empty();
-        Some(this.flow.on_timeout(Some(index), has_other_requests))
+        Some(this.flow.on_timeout(hedge, has_other_requests))
     }
+
+    /// Ends an attempt of a call that `ClientLayer` has hedged. Its response may be held, or yield to one that was.
+    #[cold]
+    fn finish_in_race(
+        self: Pin<&mut Self>,
+        hedge: Option<usize>,
+        finish: Finish<Op::Output, Op::Error>,
+    ) -> Next<Op::Output, Op::Error> {
+        let mut this = self.project();
+        let route = this.flow.route.clone().expect("only a call with a route has a race");
+        let race = this.race.as_mut().expect("the caller has checked it");
+        let attempt = race.attempt_at(hedge.map_or(0, |index| index + usize::from(this.request.is_some())));
+        let (verdict, standing) = match &finish {
+            Finish::Result { verdict, answer: Some(answer), .. } => (Some(*verdict), Some(answer.standing)),
+            Finish::Result { verdict: verdict @ Verdict::Failure(_), .. } => (Some(*verdict), None),
+            // The caller's own body has failed, so no attempt can succeed.
+            Finish::Result { verdict, .. } => (Some(*verdict), Some(Standing::Final)),
+            Finish::TimedOut => (None, None),
+        };
+        this.flow.note_outcome(verdict);
+        if standing == Some(Standing::Decisive) && race.has_earlier(attempt) {
+            route.with_account(HedgeAccount::refund_all);
+        }
+        let Some(finish) = race.end(attempt, standing, finish) else {
+            this.flow.leave_race(hedge, verdict);
+            return Next::Wait(None);
+        };
+        *this.race = None;
+        this.request.set(None);
+        this.hedges.clear();
+        match finish {
+            Finish::Result { result, verdict, answer } => {
+                route.set_latest(answer);
+                this.flow.on_result(hedge, result, verdict, false)
+            }
+            Finish::TimedOut => this.flow.on_timeout(hedge, false),
+        }
+    }
+}
+
+fn race_of_first_attempt<R>() -> Box<Race<R>> {
+    let mut race = Box::<Race<R>>::default();
+    race.begin();
+    race
 }

@@ -10,7 +10,7 @@ use super::super::passage::ending_of_answer;
 use super::super::plan::{ATTEMPT, CALL, REQUEST};
 use super::super::{CallError, CallErrorKind, Ended, Pipeline, Verdict};
 use super::{AttemptFailure, Endings, Flow, Next, State};
-use crate::route::Repeat;
+use crate::route::{HedgeAccount, Repeat};
 use crate::{Clock, EventKind, Failure, NoRetry};
 
 impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
@@ -158,13 +158,16 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         let pipeline = &self.pipeline;
         let repeat = match &self.route {
             // A local rejection says nothing about the backends.
-            Some(route) if !failure.is_own_rejection() => route.repeat(&failure),
+            Some(route) if !failure.is_own_rejection() => route.record_failure(&failure),
             _ => Repeat::UNROUTED,
         };
         // When the last retry has to begin.
         self.retry.end = self.call.end.min(self.call.entered() + policy.config().total);
         match self.retry.retry(&policy, now, failure, repeat, || pipeline.fork_rng()) {
             Ok(pause) => {
+                if let Some(route) = self.route.as_ref().filter(|_| repeat.needs_token(&failure)) {
+                    route.with_account(HedgeAccount::spend);
+                }
                 self.emit(EventKind::Retrying { attempt: self.retry.made, pause });
                 let error = if let AttemptFailure::Failed(result) = tried { result.err() } else { None };
                 Next::Attempt(now + pause, error)
