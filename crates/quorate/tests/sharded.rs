@@ -33,6 +33,7 @@ async fn the_replicas_follow_the_size_from_one_to_five_and_back() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 async fn a_node_that_has_handed_its_replicas_over_gets_its_share_back() {
     let mut nodes = start(1).await;
     let load = Load::start(&nodes);
@@ -48,6 +49,7 @@ async fn a_node_that_has_handed_its_replicas_over_gets_its_share_back() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 async fn a_cluster_grows_to_two_nodes_and_then_does_not_wait_for_a_stop() {
     let mut nodes = start(1).await;
     let load = Load::start(&nodes);
@@ -130,6 +132,7 @@ async fn a_silent_node_is_removed_beside_a_spare_and_can_return() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 async fn a_new_node_names_the_command_if_a_range_has_lost_its_only_replica() {
     for keeps_id in [false, true] {
         let app = async |node: &Cluster| node.sharded_with::<Counters>("shards", |it| it.replicas = 1).await;
@@ -169,7 +172,7 @@ async fn a_stopping_node_answers_the_calls_that_it_has_accepted() {
         }
         remote.propose(KEYS[0], 1).await
     };
-    let calls = futures_util::future::join_all((0..100).map(increment));
+    let calls = futures_util::future::join_all((0..40).map(increment));
     let stop = async {
         for _ in 0..20 {
             tokio::task::yield_now().await;

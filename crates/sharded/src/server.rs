@@ -212,8 +212,13 @@ fn start(
             Rng::from_seed(config.simulation_seed.map_or_else(|| Draws::random().map(|it| it.seed), Ok)?);
         let stored = store.stored();
         let first_replicas = Vec::from_iter(stored.iter().copied().filter(|id| *id != METADATA_REPLICA));
-        let mut launcher =
-            Launcher { node: id, groups: TransportGroups::new(transport.clone())?, store, rng: rng.fork() };
+        let mut launcher = Launcher {
+            node: id,
+            groups: TransportGroups::new(transport.clone())?,
+            store,
+            rng: rng.fork(),
+            started: Instant::now(),
+        };
         let mut raft = config.of_metadata();
         let mut machine = Machine::new(Metadata::default(), |_| {});
         if config.managed.is_some() {

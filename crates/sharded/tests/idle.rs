@@ -62,6 +62,11 @@ async fn a_session_expires_in_an_idle_range_and_stays_expired_after_a_split() {
     cluster.until(|status| status.ranges.len() == 2).await;
     let (is_valid, later) = client.query("b", ()).await.unwrap();
     assert!(!is_valid && later >= seen);
+
+    // The new range's clock goes on from the server's.
+    client.propose("b", ()).await.unwrap();
+    sleep(2 * MINUTE).await;
+    assert!(!client.query("b", ()).await.unwrap().0);
 }
 
 const MINUTE: Duration = Duration::from_secs(60);

@@ -32,6 +32,27 @@ async fn a_cluster_can_go_back_to_an_earlier_release_until_it_is_resized() {
     cluster.until(|status| status.ranges[0].partition.replicas().len() == 3).await;
 }
 
+/// The version that a resize needs cannot be committed once the node has stopped.
+#[tokio::test(start_paused = true)]
+async fn a_cluster_of_an_earlier_release_shrinks_after_its_upgrade() {
+    let mut cluster = ShardedCluster::new(3, |_| {}).await;
+    cluster.adjust = |config| {
+        follow_size::<1>(config);
+        // It must not be the silent node's removal that lets the commit through.
+        let autopilot = config.raft.seed.as_mut().unwrap().autopilot.as_mut().unwrap();
+        autopilot.remove_after = ms(600_000);
+    };
+    for node in 1..=3 {
+        cluster.kill(node).await;
+        cluster.start(node).await;
+        cluster.ready().await;
+    }
+    sleep(ms(1000)).await;
+    cluster.kill(3).await;
+    cluster.servers[&1].managed().remove_member(3.into()).await.unwrap();
+    cluster.until(|status| status.ranges[0].partition.replicas().len() == 2).await;
+}
+
 fn follow_size<const SIZE: usize>(config: &mut Config) {
     config.managed = Some(Managed::FollowsSize);
     config.replicas = SIZE;

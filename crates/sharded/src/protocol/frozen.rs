@@ -103,7 +103,7 @@ fn the_additions_for_a_managed_server_are_frozen() {
     let active = Member::new(String::new(), 1, State::Active);
     let member = Member { size: Some(5), is_leaving: true, is_forgotten: true, ..active };
     ends_with(line(member), r"\xe9\x04size\xe4\x05\xe9\nis_leaving\xe2\xe9\x0cis_forgotten\xe2\xee");
-    let lineage = r"\xe9\x07lineage\xeb\x06\xee\xee";
+    let lineage = r"\xe9\x07lineage\xeb\xf3\x01\x00\x06\x00\x00\x00\x00\x00\x00\x00\xee\xee";
     ends_with(line(Directory { map: (), nodes: BTreeMap::new(), lineage: vec![6] }), lineage);
     ends_with(line(Restore { backup: 1, starts: [].into(), is_finished: true, lineage: vec![6] }), lineage);
 }

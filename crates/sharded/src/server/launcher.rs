@@ -13,6 +13,7 @@ use quorate_raft::status::{Event as RaftEvent, StopReason};
 use quorate_raft::storage::StorageError;
 use quorate_raft::{Config, Node, StateMachine};
 use tokio::sync::broadcast::error::RecvError;
+use tokio::time::Instant;
 
 use super::storage::{ReplicaStorage, Store};
 use crate::protocol::ReplicaState;
@@ -24,6 +25,8 @@ pub(super) struct Launcher {
     pub(super) groups: TransportGroups,
     pub(super) store: Arc<dyn Store>,
     pub(super) rng: Rng,
+    /// When the server started.
+    pub(super) started: Instant,
 }
 
 /// All that a replica starts with, except for its state machine.
@@ -41,7 +44,9 @@ impl Launch {
 }
 
 impl Launcher {
-    pub(super) fn prepare(&mut self, config: Config, replica: u64) -> Launch {
+    pub(super) fn prepare(&mut self, mut config: Config, replica: u64) -> Launch {
+        // A simulated wall clock is given for the server's start, and a replica may start much later.
+        config.start_time = config.start_time.and_then(|time| time.checked_add(self.started.elapsed()));
         let links = Arc::new(self.groups.links(config.group));
         let draws = Draws { boot: self.rng.next_u64().into(), seed: self.rng.next_u64() };
         Launch { config, storage: self.store.open(replica), links, draws }

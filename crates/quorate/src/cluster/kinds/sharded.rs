@@ -83,6 +83,9 @@ impl Cluster {
             // A sharded service is restored while it runs, so it must form first.
             seed.may_bootstrap = (seed.may_bootstrap && may_bootstrap) || config.await_restore;
         }
+        if !self.config.wall_clock.ahead().is_zero() {
+            config.raft.start_time = Some(self.config.wall_clock.now());
+        }
         let server = quorate_sharded::Server::<S>::start(
             config,
             resources.directory.log.group(0),
