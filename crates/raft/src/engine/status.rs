@@ -78,7 +78,7 @@ pub enum Availability {
     Ready,
     /// The node knows no leader: an election is in progress, or no majority is reachable.
     NoLeader,
-    /// The node is replaying its log after a start, tries its migration or waits for its state to be compared, is far
+    /// The node is loading its data after a start or from a snapshot, tries its migration or waits for its state to be compared, is far
     /// behind the leader, has not applied a committed entry within `proposal_timeout`, or is a voter on a new disk that has yet to get its vote back.
     /// Under a custom driver, a restarted follower learns its lag only from its first append or call.
     CatchingUp,

@@ -98,7 +98,10 @@ impl Handle for AnyNode {
         // A fault of this node's own disk says more than what its search for the cluster has found.
         let has_own_fault =
             matches!(status.availability, Availability::Quarantined | Availability::DiskStalled);
-        if let (false, Some(doubt)) = (has_own_fault, self.doubt()) {
+        // So does the data that a leader is already sending.
+        let is_receiving = status.availability == Availability::CatchingUp
+            && (status.last.index > 0 || status.awaited == Some(Awaited::Snapshot));
+        if let (false, Some(doubt)) = (has_own_fault || is_receiving, self.doubt()) {
             return Err(Unhealthy::new(doubt.to_string()));
         }
         Err(Unhealthy::new(match status.availability {
