@@ -1,5 +1,6 @@
 //! The integration tests, linked as one binary. A new test file needs a `mod` line here.
 
+mod drain;
 mod event_loop;
 #[cfg(feature = "task")]
 mod handle;
