@@ -218,6 +218,7 @@ fn start(
             store,
             rng: rng.fork(),
             started: Instant::now(),
+            simulated_disk: quorate_driver::simulation::DiskStall::current(),
         };
         let mut raft = config.of_metadata();
         let mut machine = Machine::new(Metadata::default(), |_| {});

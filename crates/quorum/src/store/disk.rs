@@ -202,7 +202,7 @@ impl quorate_driver::Storage<StoreHost> for Disk {
     }
 
     fn blocks(&self) -> bool {
-        self.storage.blocks() || self.hint_queue.blocks()
+        (self.storage.blocks() || self.hint_queue.blocks()) && !quorate_driver::simulation::is_active()
     }
 }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use quorate_core::{NodeId, Rng, StoreId};
 use quorate_driver::handle::Publisher;
+use quorate_driver::simulation::DiskStall;
 use quorate_partition::PartitionId;
 use quorate_raft::config::Draws;
 use quorate_raft::error::StartError;
@@ -27,6 +28,8 @@ pub(super) struct Launcher {
     pub(super) rng: Rng,
     /// When the server started.
     pub(super) started: Instant,
+    /// In a simulation, the faults of this server's disk, which the replicas that start later share.
+    pub(super) simulated_disk: Option<DiskStall>,
 }
 
 /// All that a replica starts with, except for its state machine.
@@ -35,11 +38,16 @@ pub(super) struct Launch {
     storage: ReplicaStorage,
     links: Arc<dyn Links>,
     draws: Draws,
+    simulated_disk: Option<DiskStall>,
 }
 
 impl Launch {
     pub(super) async fn start<M: StateMachine>(self, machine: M) -> Result<Node<M>, StartError> {
-        Node::start_with(self.config, self.storage, machine, self.links, self.draws).await
+        let start = Node::start_with(self.config, self.storage, machine, self.links, self.draws);
+        match self.simulated_disk {
+            Some(disk) => disk.scope(Box::pin(start)).await,
+            None => start.await,
+        }
     }
 }
 
@@ -49,7 +57,13 @@ impl Launcher {
         config.start_time = config.start_time.and_then(|time| time.checked_add(self.started.elapsed()));
         let links = Arc::new(self.groups.links(config.group));
         let draws = Draws { boot: self.rng.next_u64().into(), seed: self.rng.next_u64() };
-        Launch { config, storage: self.store.open(replica), links, draws }
+        Launch {
+            config,
+            storage: self.store.open(replica),
+            links,
+            draws,
+            simulated_disk: self.simulated_disk.clone(),
+        }
     }
 
     /// Returns the replica's store ID, and whether it has a log.
