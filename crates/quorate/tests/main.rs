@@ -8,6 +8,7 @@ mod fixture;
 mod leaderless;
 mod leaderless_client;
 mod networks;
+mod operations;
 mod procedures;
 mod routes;
 mod services;

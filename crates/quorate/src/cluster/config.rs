@@ -192,6 +192,10 @@ impl Config {
         seed.may_bootstrap = self.may_bootstrap && !self.await_restore;
         let mut config = quorate_raft::Config::new(node).group(group).seed(seed);
         config.quarantine = true;
+        // Raft follows Tokio's clock by itself, so it needs only a clock that a test has set ahead.
+        if !self.wall_clock.ahead().is_zero() {
+            config.start_time = Some(self.wall_clock.now());
+        }
         scale_timeouts(&mut config, self.round_trip);
         (self.tune)(&mut config);
         config

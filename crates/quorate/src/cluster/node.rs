@@ -322,8 +322,11 @@ impl Handle for Cluster {
 
     fn health(&self) -> Result<(), Unhealthy> {
         self.task.health()?;
-        self.registry.health()?;
-        self.lifecycle.health()
+        match self.registry.health() {
+            Err(why) if why.is_stopped() => Err(why),
+            // The hand-over of a planned stop can make a service unhealthy, so the stop is the cause to name.
+            services => self.lifecycle.health().and(services),
+        }
     }
 
     async fn shutdown(&self) -> Stop {

@@ -71,9 +71,6 @@ impl Cluster {
             if let Some(seed) = &mut config.seed {
                 seed.may_bootstrap &= admitted.may_bootstrap;
             }
-            if !self.config.wall_clock.ahead().is_zero() {
-                config.start_time = Some(self.config.wall_clock.now());
-            }
             Ok(AdmittedGroup { slot, resources, config })
         }
         .boxed()

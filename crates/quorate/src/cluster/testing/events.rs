@@ -161,8 +161,7 @@ impl<A: 'static> TestCluster<A> {
 
     /// Sets a node's wall clock ahead of the true time. Zero corrects the clock.
     ///
-    /// A leaderless store sees the change at once. A key-value store, a state machine and the registry see it from the
-    /// node's next start, and a sharded service does not see it.
+    /// A leaderless store sees the change at once, and the services on Raft from the node's next start.
     #[doc(alias("skew", "drift"))]
     pub fn set_clock_ahead(&self, number: usize, time: Duration) {
         self.nodes[number].config.wall_clock.set_ahead(time);
