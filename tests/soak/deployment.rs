@@ -47,6 +47,7 @@ pub(crate) struct Deployment<'a> {
     pub(crate) name: &'static str,
     pub(crate) secret: String,
     pub(crate) nodes: Vec<Node>,
+    pub(crate) await_restore: bool,
     addresses: &'a Addresses,
 }
 
@@ -75,7 +76,7 @@ impl<'a> Deployment<'a> {
             })
         };
         let nodes = (0..).zip(free_addresses("127.0.0.3:0", 3)?).map(node).collect::<Result<_>>()?;
-        Ok(Self { name, secret: "1f".repeat(32), nodes, addresses })
+        Ok(Self { name, secret: "1f".repeat(32), nodes, await_restore: false, addresses })
     }
 
     pub(crate) fn client(&self) -> Result<Client> {
@@ -96,9 +97,14 @@ impl<'a> Deployment<'a> {
     }
 
     pub(crate) fn start(&mut self, node: usize) -> Result {
+        let await_restore = self.await_restore;
         let (mut command, node) = (self.program("node")?, &mut self.nodes[node]);
         let output = File::options().create(true).append(true).open(&node.output)?;
         command.arg(node.release).stdout(output.try_clone()?).stderr(output);
+        command.env("QUORATE_AWAIT_RESTORE", await_restore.to_string());
+        if node.release != "old" && !await_restore {
+            command.env("QUORATE_ADDING", quorate_life_cycle::ADDED_SERVICE);
+        }
         command.env("QUORATE_DIRECTORY", &node.directory).env("QUORATE_CLIENT_SECRET", CLIENT_SECRET);
         node.process =
             Some(command.env("QUORATE_LISTEN", &node.address).env("QUORATE_HTTP", &node.http).spawn()?);

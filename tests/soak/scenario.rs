@@ -3,15 +3,14 @@
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read};
 use std::path::Path;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use quorate_life_cycle::Load;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use crate::deployment::{Addresses, Deployment, shell};
-use crate::load::Load;
+use crate::load::Clients;
 use crate::{Result, ensure};
 
 pub(crate) async fn run(time: Duration) -> Result {
@@ -22,21 +21,18 @@ pub(crate) async fn run(time: Duration) -> Result {
         let disk = deployment.nodes[SMALL_DISK].directory.to_string_lossy().into_owned();
         shell("mount", &["-t", "tmpfs", "-o", "size=1g", "tmpfs", &disk]).await?;
         deployment.start_all().await?;
-        let (load, report) =
-            (Arc::new(Load::default()), |what: &str| println!("{:4.0?} {name}: {what}", start.elapsed()));
-        let work = tokio::spawn(Arc::clone(&load).run(deployment.client()?));
+        let report = |what: &str| println!("{:4.0?} {name}: {what}", start.elapsed());
+        let mut clients = Clients::start(&deployment.client()?)?;
         let operate = async {
-            go_through_events(&mut deployment, report).await?;
+            go_through_events(&mut deployment, &clients.load, report).await?;
+            clients.check().await?;
             if is_copied {
                 report(&restore(&deployment, Deployment::new("copy", &root, &addresses)?, &root).await?);
             }
             report(&level_off(&deployment, start + time).await?);
-            load.is_over.store(true, Ordering::Relaxed);
-            Ok(())
+            clients.finish().await
         };
-        report(
-            &tokio::try_join!(operate, async { work.await? }).map_err(|error| format!("{name}: {error}"))?.1,
-        );
+        report(&operate.await.map_err(|error| format!("{name}: {error}"))?);
         for node in &mut deployment.nodes {
             ensure(node.signal("-INT").await?.success(), "a node failed to stop")?;
         }
@@ -46,16 +42,18 @@ pub(crate) async fn run(time: Duration) -> Result {
     Ok(fs::remove_dir_all(root)?)
 }
 
-async fn go_through_events(deployment: &mut Deployment<'_>, report: impl Fn(&str)) -> Result {
+async fn go_through_events(deployment: &mut Deployment<'_>, load: &Load, report: impl Fn(&str)) -> Result {
     deployment.admin("kv", &["put", "canary", CANARY]).await?;
     deployment.roll(Deployment::change_address).await?;
     report("restarted on new addresses");
 
+    load.begin_fault();
     deployment.nodes[0].signal("-KILL").await?;
     fs::remove_dir_all(&deployment.nodes[0].directory)?;
     deployment.change_address(0);
     deployment.start(0)?;
     deployment.until_all_ready().await?;
+    load.end_fault();
     report("replaced a lost node");
 
     deployment.stop(1).await?;
@@ -72,7 +70,8 @@ async fn go_through_events(deployment: &mut Deployment<'_>, report: impl Fn(&str
 
     deployment.roll(|deployment, node| deployment.nodes[node].release = "new").await?;
     // This waits until the autopilot has removed the lost node.
-    let is_upgraded = |text: &str| values(text, "quorate_raft_application_version").eq([1.0, 1.0]);
+    let is_upgraded =
+        |text: &str| values(text, "quorate_raft_application_version").any(|version| version == 1.0);
     deployment.nodes[0].until("/metrics", is_upgraded).await?;
     report("upgraded");
 
@@ -85,10 +84,11 @@ async fn go_through_events(deployment: &mut Deployment<'_>, report: impl Fn(&str
     flip_a_bit(deployment, 1).await?;
     report("healed a flipped bit");
 
+    load.begin_fault();
     let ballast = deployment.nodes[SMALL_DISK].directory.join("ballast");
     let filled = io::copy(&mut io::repeat(1).take(2 << 30), &mut File::create(&ballast)?);
     ensure(filled.is_err_and(|error| error.kind() == ErrorKind::StorageFull), "the disk is not full")?;
-    deployment.try_admin("counter", &["snapshot"]).await?;
+    deployment.try_admin("counters", &["snapshot"]).await?;
     ensure(
         deployment.nodes[SMALL_DISK].exit().await?.code() == Some(1),
         "a full disk must end the process with an error",
@@ -96,6 +96,7 @@ async fn go_through_events(deployment: &mut Deployment<'_>, report: impl Fn(&str
     fs::remove_file(ballast)?;
     deployment.start(SMALL_DISK)?;
     deployment.until_all_ready().await?;
+    load.end_fault();
     report("recovered from a full disk");
     Ok(())
 }
@@ -132,30 +133,22 @@ async fn flip_a_bit(deployment: &mut Deployment<'_>, node: usize) -> Result {
 }
 
 async fn restore(original: &Deployment<'_>, mut copy: Deployment<'_>, root: &Path) -> Result<String> {
-    let log = copy.nodes[0].directory.join("log");
-    for service in ["kv", "counter"] {
-        let file = root.join(format!("{service}.backup"));
-        original.admin(service, &["backup", &file.to_string_lossy()]).await?;
-        copy.admin(
-            service,
-            &["restore", &file.to_string_lossy(), &log.to_string_lossy(), "--node", "7", "--yes"],
-        )
-        .await?;
-    }
+    let backup = root.join("backup");
+    original.admin(ALL_SERVICES, &["backup", &backup.to_string_lossy()]).await?;
+    let directory = copy.nodes[0].directory.to_string_lossy().into_owned();
+    copy.admin(ALL_SERVICES, &["restore", &backup.to_string_lossy(), &directory, "--yes"]).await?;
+    copy.await_restore = true;
     copy.nodes.iter_mut().for_each(|node| node.release = "new");
     copy.start_all().await?;
     ensure(copy.admin("kv", &["get", "canary"]).await? == CANARY, "the copy lacks the data")?;
     copy.admin("kv", &["put", "canary", "changed"]).await?;
-    let load = Arc::new(Load::default());
-    let work = tokio::spawn(Arc::clone(&load).run(copy.client()?));
+    // The copy has the original's keys, which the workloads' models do not know.
     copy.roll(|_, _| {}).await?;
-    load.is_over.store(true, Ordering::Relaxed);
-    let summary = work.await??;
     ensure(
         original.admin("kv", &["get", "canary"]).await? == CANARY,
         "the copy's write reached the original",
     )?;
-    Ok(format!("restored a backup as a third cluster, with {summary}"))
+    Ok("restored a backup as a third cluster".to_owned())
 }
 
 /// Compares each node's peaks in the last two thirds of the remaining time.
@@ -197,5 +190,7 @@ fn values(metrics: &str, name: &str) -> impl Iterator<Item = f64> {
         .filter_map(|line| line.rsplit(' ').next()?.parse().ok())
 }
 
+/// An empty `QUORATE_SERVICE` counts as unset.
+const ALL_SERVICES: &str = "";
 const SMALL_DISK: usize = 2;
 const CANARY: &str = "a value that occurs nowhere else";

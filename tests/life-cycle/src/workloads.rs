@@ -1,0 +1,52 @@
+//! The services of the application. To add one, write a file like these and list it in `SERVICES`.
+
+mod added;
+mod discovery;
+mod kv;
+mod leaderless;
+mod sharded;
+mod state_machine;
+
+use quorate::cluster::{Client, Cluster};
+use quorate::kv::Kv;
+
+pub use self::added::ADDED_SERVICE;
+use crate::Result;
+use crate::workload::{Access, Node, Release, Service};
+
+/// The services that one node has started.
+pub struct Application {
+    /// The store in which jobs run.
+    pub kv: Kv,
+    /// The embedded handles.
+    pub accesses: Vec<Access>,
+}
+
+/// In the order in which a node starts them.
+const SERVICES: &[&dyn Service] = &[
+    &kv::Store,
+    &state_machine::Machine,
+    &sharded::Sharded,
+    &discovery::Registry,
+    &added::Cache,
+    &leaderless::Leaderless,
+];
+
+/// Starts all services of a release on a node.
+pub async fn start(cluster: &Cluster, release: Release) -> Result<Application> {
+    let node = Node { cluster, release, kv: Kv::clone(&*cluster.kv("kv").await?) };
+    let mut accesses = Vec::new();
+    for service in SERVICES {
+        accesses.extend(service.start(&node).await?);
+    }
+    Ok(Application { kv: node.kv, accesses })
+}
+
+/// Returns a remote client's handles of all services.
+pub fn connect(client: &Client) -> Result<Vec<Access>> {
+    let mut accesses = Vec::new();
+    for service in SERVICES {
+        accesses.extend(service.connect(client)?);
+    }
+    Ok(accesses)
+}

@@ -1,0 +1,165 @@
+//! Counters in a state machine. The new release adds a field, and inserts a variant into the command.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use async_trait::async_trait;
+use quorate::cluster::Client;
+use quorate::core::Schema;
+use quorate::raft::client::{self, Queryable};
+use quorate::raft::{self, ApplyContext, SerdeStateMachine};
+use serde::{Deserialize, Serialize};
+
+use crate::Result;
+use crate::workload::{Access, Answer, Node, Release, Service, Target, Workload, Writes};
+
+pub(super) struct Machine;
+
+#[async_trait]
+impl Service for Machine {
+    async fn start(&self, node: &Node<'_>) -> Result<Vec<Access>> {
+        let access = match node.release {
+            Release::Old => Access::new(COUNT, node.cluster.raft(NAME, Counters::default()).await?),
+            Release::New | Release::Broken => {
+                let machine =
+                    NewCounters { is_broken: node.release == Release::Broken, ..NewCounters::default() };
+                Access::new(COUNT, node.cluster.raft(NAME, machine).await?)
+            }
+        };
+        Ok(vec![access])
+    }
+
+    fn connect(&self, client: &Client) -> Result<Vec<Access>> {
+        Ok(vec![Access::new(COUNT, client.raft::<Counters>(NAME)?)])
+    }
+}
+
+/// The old release's state.
+#[derive(Default, Serialize, Deserialize)]
+struct Counters {
+    counts: BTreeMap<String, u64>,
+}
+
+#[derive(Serialize, Deserialize)]
+enum Command {
+    Increment(String),
+}
+
+impl SerdeStateMachine for Counters {
+    type Command = Command;
+    type Response = ();
+    const SCHEMA: Schema = Schema::exact();
+
+    fn apply(&mut self, Command::Increment(key): Command, _: &ApplyContext) {
+        *self.counts.entry(key).or_default() += 1;
+    }
+}
+
+impl Queryable for Counters {
+    type Query = String;
+    type Answer = u64;
+
+    fn query(&self, key: String) -> u64 {
+        self.counts.get(&key).copied().unwrap_or(0)
+    }
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct NewCounters {
+    /// The sum of the counts, from version 1 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    total: Option<u64>,
+    counts: BTreeMap<String, u64>,
+    #[serde(skip)]
+    is_broken: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+enum NewCommand {
+    Reset(String),
+    Increment(String),
+}
+
+impl SerdeStateMachine for NewCounters {
+    type Command = NewCommand;
+    type Response = ();
+    const SCHEMA: Schema = Schema::exact();
+    const APPLICATION_VERSION: u32 = 1;
+
+    fn required_version(command: &NewCommand) -> u32 {
+        matches!(command, NewCommand::Reset(_)).into()
+    }
+
+    fn migrate(&mut self, _: RangeInclusive<u32>, _: &ApplyContext) {
+        assert!(!self.is_broken, "this release's migration is broken");
+        self.total = Some(self.counts.values().sum());
+    }
+
+    fn apply(&mut self, command: NewCommand, _: &ApplyContext) {
+        match command {
+            NewCommand::Reset(key) => drop(self.counts.remove(&key)),
+            NewCommand::Increment(key) => *self.counts.entry(key).or_default() += 1,
+        }
+        if let Some(total) = &mut self.total {
+            *total = self.counts.values().sum();
+        }
+    }
+}
+
+impl Queryable for NewCounters {
+    type Query = String;
+    type Answer = u64;
+
+    fn query(&self, key: String) -> u64 {
+        self.counts.get(&key).copied().unwrap_or(0)
+    }
+}
+
+/// What the two releases have in common.
+trait Counting: SerdeStateMachine + Queryable<Query = String, Answer = u64> {
+    fn increment(key: &str) -> Self::Command;
+}
+
+impl Counting for Counters {
+    fn increment(key: &str) -> Command {
+        Command::Increment(key.to_owned())
+    }
+}
+
+impl Counting for NewCounters {
+    fn increment(key: &str) -> NewCommand {
+        NewCommand::Increment(key.to_owned())
+    }
+}
+
+#[async_trait]
+impl<S: Counting> Target for raft::Node<S> {
+    async fn write(&self, key: &str, _: u64) -> Answer<()> {
+        self.propose(S::increment(key)).await?;
+        Ok(())
+    }
+
+    async fn read(&self, key: &str) -> Answer<u64> {
+        let key = key.to_owned();
+        Ok(raft::Node::read(self, move |state| state.query(key.clone())).await?)
+    }
+
+    async fn read_locally(&self, key: &str) -> Option<Answer<u64>> {
+        let key = key.to_owned();
+        Some(self.local(move |state| state.query(key.clone())).await.map_err(Into::into))
+    }
+}
+
+#[async_trait]
+impl Target for client::Client<Counters> {
+    async fn write(&self, key: &str, _: u64) -> Answer<()> {
+        Ok(self.propose(Counters::increment(key)).await?)
+    }
+
+    async fn read(&self, key: &str) -> Answer<u64> {
+        Ok(self.query(key.to_owned()).await?)
+    }
+}
+
+const NAME: &str = "counters";
+const COUNT: Workload = Workload { name: "counters/count", writes: Writes::Increment, is_linearizable: true };

@@ -1,0 +1,32 @@
+//! Fills the key-value store to its limit, deploys in that state, and raises the limit again.
+
+use quorate::kv::Error;
+use quorate_life_cycle::Result;
+
+use super::Event;
+use crate::world::World;
+
+pub(super) const EVENT: Event = Event { name: "full_store", run: |world| Box::pin(run(world)) };
+
+#[test]
+#[cfg_attr(debug_assertions, ignore = "simulation")]
+fn a_store_reaches_its_limit() {
+    crate::check(3, EVENT);
+}
+
+async fn run(world: &mut World) -> Result {
+    let kv = world.cluster.client().kv("kv")?;
+    let usage = kv.usage().await?;
+    world.load.allow_refusal(Some("over its limit"));
+    kv.set_bytes_max(usage.bytes).await?;
+    let grown = kv.put("ballast", [0; 100]).await;
+    if !matches!(grown, Err(Error::Full { .. })) {
+        return Err(format!("a full store has answered {grown:?}").into());
+    }
+    world.run_for(10).await;
+    let node = world.any_node();
+    world.deploy(node, world.release).await?;
+    kv.set_bytes_max(usage.limits.bytes_max).await?;
+    world.load.allow_refusal(None);
+    Ok(())
+}

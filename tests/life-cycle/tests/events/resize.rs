@@ -1,0 +1,37 @@
+//! Goes once round the sizes 1, 3, 5, 3 and 1, from the size that the cluster has, by the steps of the runbook.
+
+use quorate_life_cycle::Result;
+
+use super::Event;
+use crate::world::World;
+
+pub(super) const EVENT: Event = Event { name: "resize", run: |world| Box::pin(run(world)) };
+
+#[test]
+#[cfg_attr(debug_assertions, ignore = "simulation")]
+fn the_cluster_grows_from_one_node_to_five_and_shrinks() {
+    crate::check(1, EVENT);
+}
+
+async fn run(world: &mut World) -> Result {
+    let sizes = if world.nodes().len() == 1 { [3, 5, 3, 1] } else { [5, 3, 1, 3] };
+    for size in sizes {
+        let old_nodes = world.shuffled_nodes();
+        for node in &old_nodes {
+            world.cluster.config_mut(*node).size = size;
+        }
+        while world.nodes().len() < size {
+            world.cluster.add_node().await?;
+        }
+        world.until_ready().await?;
+        world.roll(old_nodes, world.release).await?;
+        while world.nodes().len() > size {
+            let node = world.any_node();
+            world.drain(node).await;
+            world.cluster.remove_node(node).await?;
+        }
+        world.settle().await?;
+        world.load.check_all().await;
+    }
+    Ok(())
+}

@@ -1,0 +1,84 @@
+//! Takes an application with each kind of service through the events of a year in production. See README.md.
+
+#![allow(clippy::unwrap_used, missing_docs)]
+
+mod events;
+mod observer;
+mod waiting;
+mod world;
+
+use std::collections::BTreeSet;
+use std::io::Write;
+
+use quorate::core::Rng;
+use quorate::driver::simulation;
+use quorate::sim::Seeds;
+use quorate_life_cycle::Violation;
+
+use crate::events::Event;
+use crate::world::World;
+
+/// Composes events, so that each meets what the earlier ones have left behind.
+#[test]
+#[cfg_attr(debug_assertions, ignore = "simulation")]
+fn random_events_keep_the_properties() {
+    let seeds = Seeds::from_env(0..8, "").unwrap().range();
+    let mut failures = Vec::new();
+    for seed in seeds {
+        let mut rng = Rng::from_seed(seed);
+        let events =
+            Vec::from_iter((0..EVENTS_FOR_EACH_SEED).map(|_| events::ALL[rng.index(events::ALL.len())]));
+        failures.extend(run(seed, 3, &events).err());
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+/// Runs one event on a cluster that starts with `nodes` nodes. `QUORATE_SEED` chooses another seed than 0.
+fn check(nodes: usize, event: Event) {
+    let seed = Seeds::from_env(0..1, "").unwrap().range().start;
+    if let Err(report) = run(seed, nodes, &[event]) {
+        panic!("{report}");
+    }
+}
+
+/// Ends at the first event that breaks a property, and returns a report.
+fn run(seed: u64, nodes: usize, events: &[Event]) -> Result<(), String> {
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
+    runtime.block_on(async {
+        let _simulation = simulation::enter(seed);
+        let _log = std::env::var_os("QUORATE_LOG").map(|_| world::log_to_stdout());
+        let names = Vec::from_iter(events.iter().map(|event| event.name));
+        let heading = format!("seed {seed} fails, with the events {names:?}");
+        let mut world = World::start(seed, nodes).await.map_err(|error| format!("{heading}: {error}"))?;
+        let mut report = Ok(());
+        for event in events {
+            let violations = unexpected(event, world.go_through(event).await);
+            if !violations.is_empty() {
+                report = Err(format!("{heading}, in `{}`:\n{}", event.name, summary(&violations)));
+                break;
+            }
+        }
+        world.shut_down().await;
+        report
+    })
+}
+
+/// Reports the pairs that are known to fail as skipped, and returns the other violations.
+fn unexpected(event: &Event, mut violations: Vec<Violation>) -> Vec<Violation> {
+    for pair in waiting::PAIRS.iter().filter(|pair| pair.event == event.name) {
+        writeln!(std::io::stderr(), "skipped: {} in {}: {}", pair.subject, pair.event, pair.reason).unwrap();
+        violations.retain(|violation| !pair.covers(violation));
+    }
+    violations
+}
+
+/// The first violation of each property by each subject.
+fn summary(violations: &[Violation]) -> String {
+    let mut seen = BTreeSet::new();
+    let first = violations.iter().filter(|it| seen.insert((&it.subject, it.property)));
+    let lines = Vec::from_iter(first.map(|violation| format!("  violated  {violation}\n")));
+    format!("{}  {} violations in all", lines.concat(), violations.len())
+}
+
+const EVENTS_FOR_EACH_SEED: usize = 3;
