@@ -40,6 +40,7 @@ mod kind;
 mod lifecycle;
 mod local;
 pub mod manual;
+mod operator;
 mod registry;
 mod restore;
 mod secrets;

@@ -13,6 +13,8 @@ mod exchange;
 pub(crate) mod feed;
 mod link;
 mod local;
+#[doc(hidden)]
+pub mod operator;
 mod polls;
 mod protocol;
 mod server;

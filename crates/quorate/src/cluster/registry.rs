@@ -173,6 +173,10 @@ impl Registry {
         self.required().into_iter().map(started).collect()
     }
 
+    pub(super) fn is_required(&self, name: &str) -> bool {
+        self.lock().entries.get(name).is_some_and(Entry::is_required)
+    }
+
     pub(super) fn layouts(&self) -> BTreeMap<String, Layout> {
         self.lock().entries.iter().map(|(name, entry)| (name.clone(), entry.admission.layout)).collect()
     }

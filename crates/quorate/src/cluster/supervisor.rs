@@ -12,7 +12,7 @@ use super::handles::Handles;
 use super::lifecycle::{Lifecycle, StopOnDrop, Urgency};
 use super::node::{Resources, blocking};
 use super::registry::Registry;
-use super::{Error, Event, ServiceStatus, Status, stopping};
+use super::{Error, Event, ServiceStatus, Status, operator, stopping};
 
 pub(super) struct Supervisor {
     pub(super) registry: Arc<Registry>,
@@ -28,6 +28,8 @@ impl Supervisor {
     pub(super) async fn run(self, shutdown: ShutdownSignal) -> Result<(), Error> {
         let _stop_on_drop = StopOnDrop(self.lifecycle.clone());
         let answers = stopping::answer_peers(&*self.resources.transport, self.lifecycle.clone());
+        let operators =
+            operator::serve(&self.resources.transport, Arc::clone(&self.registry), self.lifecycle.clone());
         // The jobs move as soon as a stop begins, while the application drains.
         let hand_jobs_over = async {
             self.lifecycle.requested(Urgency::Planned).await;
@@ -56,6 +58,7 @@ impl Supervisor {
             endpoint.shutdown().await;
         }
         drop(answers);
+        drop(operators);
         drop(self.resources);
         if let Some(routes) = self.routes {
             routes.shutdown().await;

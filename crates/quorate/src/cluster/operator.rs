@@ -1,0 +1,151 @@
+//! Answers the calls of `quorate-admin` that concern the whole node.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_core::NodeId;
+use quorate_driver::network::Network;
+use quorate_raft::client::operator::{
+    Description, PROTOCOL, Removal, Request, ServiceDescription, StopVerdict, decode, encode,
+};
+use quorate_transport::{Body, CallError, Incoming, Message, Status, StatusCode, Transport};
+
+use super::ServiceStatus;
+use super::error::BoxError;
+use super::lifecycle::{Lifecycle, Urgency};
+use super::registry::Registry;
+
+/// Answers operators until the result is dropped.
+pub(super) fn serve(
+    transport: &Arc<dyn Transport>,
+    registry: Arc<Registry>,
+    lifecycle: Lifecycle,
+) -> Option<Network> {
+    let node = transport.local().node;
+    let server = Arc::new(Server { node, registry, lifecycle, transport: Arc::downgrade(transport) });
+    let on_message = |_, _| Err("it takes no one-way message");
+    let on_call = move |_, call| Ok(Arc::clone(&server).answer(call));
+    let network = Network::serve_clients(Arc::clone(transport), PROTOCOL, on_message, on_call);
+    // The node serves without it, and each service still answers its own administration.
+    network.inspect_err(|error| tracing::warn!(%error, "cannot answer `quorate-admin`")).ok()
+}
+
+struct Server {
+    node: NodeId,
+    registry: Arc<Registry>,
+    lifecycle: Lifecycle,
+    /// The transport owns the callback that owns this.
+    transport: Weak<dyn Transport>,
+}
+
+impl Server {
+    async fn answer(self: Arc<Self>, call: Incoming) -> Result<Body, Status> {
+        let request: Request = decode(&call.body)?;
+        // A request that is passed on arrives with a member's access, so this is its only check.
+        call.access.require(request.access())?;
+        tokio::select! {
+            biased;
+            answer = self.run(&request, call.deadline) => answer.map(Body::from),
+            // A long call must not keep the services, and with them the directory, after a stop.
+            _ = self.lifecycle.requested(Urgency::Urgent) => Err(stopping()),
+        }
+    }
+
+    async fn run(&self, request: &Request, deadline: Option<Duration>) -> Result<Bytes, Status> {
+        match request {
+            Request::Describe => encode(&self.describe()),
+            Request::ReserveStop { node, .. } if *node != self.node.get() => {
+                self.pass_on(NodeId::new(*node), request, deadline).await
+            }
+            Request::ReserveStop { millis, service, .. } => {
+                let answer = self.reserve_stop(service.as_deref(), Duration::from_millis(*millis)).await;
+                encode(&StopVerdict { refusal: answer.err() })
+            }
+            Request::RemoveNode { node } => {
+                let node = NodeId::new(*node);
+                // The operator's seed may not list the node, and some services would remove it while it runs.
+                if node == self.node
+                    || self.pass_on(node, &Request::Describe, Some(PROBE_TIMEOUT)).await.is_ok()
+                {
+                    return Err(Status::new(
+                        StatusCode::Rejected,
+                        format!("node {node} is running; stop it first"),
+                    ));
+                }
+                let was_member = self.has_member(node).await;
+                let removed = self.remove(node).await;
+                encode(&Removal { was_member, obstacle: removed.err().map(|error| error.to_string()) })
+            }
+        }
+    }
+
+    fn describe(&self) -> Description {
+        let layouts = self.registry.layouts();
+        let describe = |ServiceStatus { name, health }| {
+            Some(ServiceDescription {
+                kind: layouts.get(&name)?.kind.name.to_owned(),
+                is_required: self.registry.is_required(&name),
+                problem: health.err().map(|why| why.to_string()),
+                name,
+            })
+        };
+        Description { services: self.registry.status().services.into_iter().filter_map(describe).collect() }
+    }
+
+    async fn reserve_stop(&self, service: Option<&str>, time: Duration) -> Result<(), String> {
+        let answer = match service {
+            None => self.registry.reserve_stop(time).await,
+            Some(name) => {
+                let services = self.registry.all_services().map_err(|error| error.to_string())?;
+                let unknown = || format!("it does not run `{name}`, or is adding or removing that service");
+                services.get(name).ok_or_else(unknown)?.reserve_stop(time).await
+            }
+        };
+        answer.map_err(|refusal| refusal.reason().to_owned())
+    }
+
+    /// A service that cannot tell counts as having the node.
+    async fn has_member(&self, node: NodeId) -> bool {
+        for service in self.registry.services() {
+            if service.members().await.map_or(true, |members| members.contains(&node)) {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// One attempt, so that the operator sees each obstacle at once.
+    async fn remove(&self, node: NodeId) -> Result<(), BoxError> {
+        let services = self.registry.all_services()?;
+        if services.is_empty() {
+            return Err("no service has been started".into());
+        }
+        for (name, service) in services {
+            service.remove_member(node).await.map_err(|error| format!("{name}: {error}"))?;
+        }
+        Ok(())
+    }
+
+    async fn pass_on(
+        &self,
+        node: NodeId,
+        request: &Request,
+        deadline: Option<Duration>,
+    ) -> Result<Bytes, Status> {
+        let transport = self.transport.upgrade().ok_or_else(stopping)?;
+        let mut message = Message::new(PROTOCOL, encode(request)?);
+        // The caller should get this node's reason before it gives up itself.
+        message.deadline = deadline.map(|deadline| deadline / 4 * 3);
+        transport.call(node, message).await.map_err(|error| match error {
+            CallError::Remote(status) => status,
+            error => Status::new(StatusCode::Failed, format!("node {node} does not answer: {error}")),
+        })
+    }
+}
+
+fn stopping() -> Status {
+    Status::new(StatusCode::Failed, "the node is stopping")
+}
+
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);

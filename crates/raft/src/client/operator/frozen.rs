@@ -1,0 +1,62 @@
+//! The calls and answers as release 0.1.5 sends them. `frozen.txt` has the escaped bytes of one on each line.
+
+use std::fmt::Debug;
+
+use proptest::prelude::*;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::{Description, Removal, Request, ServiceDescription, StopVerdict, decode, encode};
+
+fn line<T: Serialize + DeserializeOwned + PartialEq + Debug>(message: T) -> String {
+    let bytes = encode(&message).unwrap();
+    assert_eq!(decode::<T>(&bytes).unwrap(), message);
+    format!("{}\n", bytes.escape_ascii())
+}
+
+#[test]
+fn requests_and_answers_are_frozen() {
+    let service = ServiceDescription {
+        name: "n".to_owned(),
+        kind: "k".to_owned(),
+        is_required: true,
+        problem: Some("p".to_owned()),
+    };
+    let lines = [
+        line(Request::Describe),
+        line(Request::ReserveStop { node: 1, millis: 2, service: Some("s".to_owned()) }),
+        line(Request::RemoveNode { node: 3 }),
+        line(Description { services: vec![service] }),
+        line(StopVerdict { refusal: Some("r".to_owned()) }),
+        line(Removal { was_member: true, obstacle: Some("o".to_owned()) }),
+    ];
+    assert_eq!(lines.concat(), include_str!("frozen.txt"));
+}
+
+proptest! {
+    #[test]
+    fn a_request_is_read_only_whole_and_in_its_version(
+        node: u64,
+        millis: u64,
+        service: Option<String>,
+        cut: prop::sample::Index,
+        version in 2..=u8::MAX,
+    ) {
+        let request = Request::ReserveStop { node, millis, service };
+        let mut bytes = encode(&request).unwrap().to_vec();
+        prop_assert_eq!(decode::<Request>(&bytes).unwrap(), request);
+        prop_assert!(decode::<Request>(&bytes[..cut.index(bytes.len())]).is_err());
+        bytes[0] = version;
+        prop_assert!(decode::<Request>(&bytes).is_err());
+    }
+
+    #[test]
+    fn a_damaged_request_is_refused_or_is_another_request(at: prop::sample::Index, byte: u8) {
+        let mut bytes = encode(&Request::RemoveNode { node: 3 }).unwrap().to_vec();
+        let at = at.index(bytes.len());
+        bytes[at] = byte;
+        if let Ok(request) = decode::<Request>(&bytes) {
+            prop_assert_eq!(decode::<Request>(&encode(&request).unwrap()).unwrap(), request);
+        }
+    }
+}
