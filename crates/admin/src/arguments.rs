@@ -7,7 +7,7 @@ use clap::{ArgGroup, Args, Parser, Subcommand};
 use quorate_net::{ClusterId, NodeId};
 use quorate_raft::storage::EntryId;
 
-/// Administers a Raft cluster whose members allow it with `ServerConfig::with_admin`, and the files of a stopped node.
+/// Administers a `quorate::Cluster`, a Raft cluster whose members allow it with `ServerConfig::with_admin`, and the files of a stopped node.
 #[derive(Parser)]
 #[command(name = "quorate-admin", version, after_help = STATUSES)]
 pub(crate) struct Arguments {
@@ -23,7 +23,8 @@ pub(crate) struct Arguments {
     /// The Raft group; by default, that of --service, or 0
     #[arg(long, global = true)]
     group: Option<u64>,
-    /// A service of `quorate::Cluster`, in place of --group
+    /// A service of `quorate::Cluster`, in place of --group. Without both, `members`, `health`, `safe-to-stop`, `backup` and
+    /// `verify` cover all services
     #[arg(long, global = true, env = "QUORATE_SERVICE", value_name = "NAME", value_parser = service)]
     service: Option<String>,
     /// How long to look for a server and a leader
@@ -49,7 +50,6 @@ impl Arguments {
         self.service.as_deref().filter(|name| !name.is_empty() && self.group.is_none())
     }
 
-    #[cfg(feature = "offline")]
     pub(crate) fn has_group(&self) -> bool {
         self.group.is_some()
     }
@@ -92,6 +92,8 @@ pub(crate) struct TlsArguments {
 pub(crate) enum Action {
     #[command(flatten)]
     Online(Command),
+    /// Remove stopped nodes from all services of a `Cluster`, and wait until the other nodes have their data
+    RemoveNode(crate::cluster::removal::RemoveArguments),
     #[cfg(feature = "kv")]
     #[command(flatten)]
     Kv(crate::kv::Command),
@@ -113,15 +115,15 @@ pub(crate) enum OfflineCommand {
     Verify(Source),
     /// Describe a stopped node's directory, or a backup. It changes nothing
     Inspect(Source),
-    /// Start a new cluster of one voter from a backup
+    /// Prepare one node of a `Cluster` to restore a backup's folder. With --node, write the log of one Raft group instead
     Restore {
-        /// The backup file
+        /// The backup's folder; with --node, a file
         backup: PathBuf,
-        /// The directory for the log, as the node passes it to `Log::open`
+        /// The node's empty directory; with --node, the directory that the node passes to `Log::open`
         directory: PathBuf,
-        /// The ID of the node that will run on it
+        /// The ID of the node that will be the group's only voter
         #[arg(long, value_name = "ID")]
-        node: NodeId,
+        node: Option<NodeId>,
         /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
@@ -151,6 +153,20 @@ pub(crate) enum OfflineCommand {
         #[arg(long)]
         yes: bool,
     },
+    /// Let a stopped node of `quorate::Cluster` join a service again, after `recover` or `skip` on another node
+    RejoinService {
+        /// The node's directory
+        path: PathBuf,
+        /// The entry that `recover` has printed, as TERM/INDEX. A later copy is not deleted
+        #[arg(long, value_name = "ENTRY", required_unless_present = "force")]
+        recovered: Option<EntryId>,
+        /// Delete any copy, as for a node that returns after the recovered service has served
+        #[arg(long, conflicts_with = "recovered")]
+        force: bool,
+        /// Do not ask for confirmation
+        #[arg(long)]
+        yes: bool,
+    },
     /// Take a command at which all members panic out of a stopped node's log, and recover the cluster from that node
     Skip {
         #[command(flatten)]
@@ -164,7 +180,7 @@ pub(crate) enum OfflineCommand {
         #[arg(long)]
         yes: bool,
     },
-    /// Delete one service's data from a stopped node of `quorate::Cluster`, such as after `recover` on another node
+    /// Delete one service's data from a stopped node of `quorate::Cluster`
     DeleteService {
         /// The node's directory
         path: PathBuf,
@@ -190,7 +206,7 @@ pub(crate) enum OfflineCommand {
 
 #[derive(Args)]
 pub(crate) struct Source {
-    /// The log's directory, or one that has it under `log`. `verify` and `inspect` also take a backup file
+    /// The log's directory, or one that has it under `log`. `verify` and `inspect` also take a backup's file or folder
     pub(crate) path: PathBuf,
     /// quorate-kv's store; by default, `SERVICE.redb` or `store.redb`, in the directory or beside `log`
     #[arg(long, value_name = "FILE")]
@@ -239,7 +255,7 @@ pub(crate) enum Command {
     },
     /// Download a backup
     Backup {
-        /// A new file on this machine
+        /// A new file on this machine, or a new folder for all services
         file: PathBuf,
         /// Leave out a key-value store's history of changes
         #[arg(long)]

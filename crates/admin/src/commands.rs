@@ -22,7 +22,9 @@ pub(crate) async fn run(admin: &Admin, command: &Command) -> Result<Report, Fail
         Command::Health => {
             Ok(health(&with_progress(admin.health(), async || "asking the members".into()).await?))
         }
-        Command::SafeToStop { node, wait, reserve } => safe_to_stop(admin, *node, *wait, *reserve).await,
+        Command::SafeToStop { node, wait, reserve } => {
+            safe_to_stop(async |time| admin.reserve_stop(*node, time).await, *node, *wait, *reserve).await
+        }
         Command::Change(steps) => change(admin, steps).await,
         Command::Transfer { node } => {
             with_progress(admin.transfer_leadership(*node), async || format!("handing over to node {node}"))
@@ -130,8 +132,9 @@ fn health(members: &[MemberHealth]) -> Report {
     }
 }
 
-async fn safe_to_stop(
-    admin: &Admin,
+/// `reserve_stop` asks the node once.
+pub(crate) async fn safe_to_stop(
+    reserve_stop: impl AsyncFn(Duration) -> Result<(), ClientError>,
     node: NodeId,
     wait: Duration,
     reserve: Duration,
@@ -143,9 +146,9 @@ async fn safe_to_stop(
     let ask = async {
         loop {
             // While a node asks for a reservation, it holds up the others.
-            let mut result = admin.reserve_stop(node, Duration::ZERO).await;
+            let mut result = reserve_stop(Duration::ZERO).await;
             if result.is_ok() && !reserve.is_zero() {
-                result = admin.reserve_stop(node, reserve).await;
+                result = reserve_stop(reserve).await;
             }
             match result {
                 Err(error) if may_pass(&error) && start.elapsed() < wait => {

@@ -1,17 +1,42 @@
 //! Reaches the cluster over TCP or TLS.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_net::{ClusterId, Endpoint};
-use quorate_raft::client::{ClientConfig, ClientError, Servers};
+use quorate_raft::client::{Admin, ClientConfig, ClientError, Servers};
 
 use crate::Failure;
 use crate::arguments::Arguments;
 
-pub(crate) fn connect(arguments: &Arguments) -> Result<(Servers, ClientConfig), Failure> {
-    let (transport, seed) = transport(arguments)?;
-    let config = ClientConfig::default().with_group(arguments.group()).with_timeout(arguments.timeout);
-    Ok((Servers::from_seed(transport, seed)?, config))
+/// The program's one endpoint, which the clients of all services share. It connects on first use.
+pub(crate) struct Connection {
+    pub(crate) transport: Arc<Endpoint>,
+    pub(crate) seed: String,
+    pub(crate) timeout: Duration,
+}
+
+impl Connection {
+    pub(crate) fn open(arguments: &Arguments) -> Result<Self, Failure> {
+        let seed = arguments
+            .seed
+            .clone()
+            .ok_or("name the cluster with --seed HOST:PORT, or set QUORATE_SEED_ADDRESS")?;
+        let cluster = arguments.name.or(arguments.cluster).unwrap_or(ClusterId::new(1));
+        Ok(Self { transport: Arc::new(endpoint(cluster, arguments)?), seed, timeout: arguments.timeout })
+    }
+
+    pub(crate) fn servers(&self) -> Result<Servers, Failure> {
+        Ok(Servers::from_seed(self.transport.clone(), &self.seed)?)
+    }
+
+    pub(crate) fn config(&self, group: u64) -> ClientConfig {
+        ClientConfig::default().with_group(group).with_timeout(self.timeout)
+    }
+
+    pub(crate) fn raft(&self, group: u64) -> Result<Admin, Failure> {
+        Ok(Admin::connect(self.servers()?, self.config(group))?)
+    }
 }
 
 /// Names the option to correct if the servers do not have the group. Any other error stays as it is.
@@ -26,16 +51,6 @@ pub(crate) fn explain_unknown_group(arguments: &Arguments, error: Failure) -> Fa
         (None, group) => format!("the cluster has no group {group}; correct --group, or name a service with --service"),
     };
     ClientError::Refused(format!("{problem} ({cause})")).into()
-}
-
-/// A client's endpoint, and the seed.
-pub(crate) fn transport(arguments: &Arguments) -> Result<(Arc<Endpoint>, &str), Failure> {
-    let seed = arguments
-        .seed
-        .as_ref()
-        .ok_or("name the cluster with --seed HOST:PORT, or set QUORATE_SEED_ADDRESS")?;
-    let cluster = arguments.name.or(arguments.cluster).unwrap_or(ClusterId::new(1));
-    Ok((Arc::new(endpoint(cluster, arguments)?), seed))
 }
 
 #[cfg(not(feature = "tls"))]

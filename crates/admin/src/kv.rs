@@ -14,8 +14,9 @@ use quorate_raft::client::Client;
 use serde_json::{Value, json};
 
 use crate::arguments::Arguments;
+use crate::connect::Connection;
 use crate::output::{Report, json_line, printable, table};
-use crate::{Failure, block_on, connect, execute};
+use crate::{Failure, block_on, execute};
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
@@ -113,8 +114,9 @@ pub(crate) fn run(arguments: &Arguments, command: &Command) -> Result<Report, Fa
         io::stdin().take(Size::Value.max() + 1).read_to_end(&mut input)?;
     }
     let work = async {
-        let (servers, config) = connect::connect(arguments)?;
-        let kv = Kv::from(Client::<Store>::with_config(servers, config)?);
+        let connection = Connection::open(arguments)?;
+        let config = connection.config(arguments.group());
+        let kv = Kv::from(Client::<Store>::with_config(connection.servers()?, config)?);
         let report = call(&kv, command, &input, arguments.json).await?;
         // If this fails, the session expires.
         let _ = tokio::time::timeout(CLOSE_WAIT, kv.close()).await;

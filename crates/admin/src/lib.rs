@@ -2,8 +2,10 @@
 #![forbid(unsafe_code)]
 
 mod arguments;
+mod cluster;
 mod commands;
 mod connect;
+mod kind;
 #[cfg(feature = "kv")]
 mod kv;
 #[cfg(feature = "offline")]
@@ -11,6 +13,8 @@ mod offline;
 mod output;
 #[cfg(feature = "quorum")]
 mod quorum;
+#[cfg(any(feature = "quorum", feature = "sharded"))]
+mod reports;
 #[cfg(feature = "sharded")]
 mod sharded;
 
@@ -18,7 +22,7 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::Parser;
-use quorate_raft::client::{Admin, ClientError};
+use quorate_raft::client::ClientError;
 use quorate_raft::error::Outcome;
 
 use self::arguments::{Action, Arguments};
@@ -43,12 +47,9 @@ pub fn run(arguments: impl IntoIterator<Item: Into<OsString> + Clone>) -> ExitCo
     };
     let (has_effect, result) = match &arguments.action {
         Action::Online(command) => {
-            let work = async {
-                let (servers, config) = connect::connect(&arguments)?;
-                commands::run(&Admin::connect(servers, config)?, command).await
-            };
-            (command.has_effect(), execute(command.has_effect(), work))
+            (command.has_effect(), execute(command.has_effect(), cluster::run(&arguments, command)))
         }
+        Action::RemoveNode(removal) => (true, execute(true, cluster::removal::run(&arguments, removal))),
         #[cfg(feature = "kv")]
         Action::Kv(command) => (command.has_effect(), kv::run(&arguments, command)),
         #[cfg(feature = "quorum")]

@@ -2,8 +2,11 @@
 
 mod backup;
 mod change;
+mod deletion;
 mod describe;
 mod directory;
+mod folder;
+mod leaderless;
 mod overlay;
 mod problem;
 mod progress;
@@ -12,47 +15,95 @@ mod store;
 
 use std::process::ExitCode;
 
-use self::backup::Backup;
+use quorate_raft::NodeId;
+
+use self::backup::AnyBackup;
 use self::change::Skip;
-use self::directory::Findings;
+use self::directory::{Findings, log_in};
 use self::problem::{Kind, Problem};
 use crate::arguments::{Arguments, OfflineCommand, Source};
+use crate::kind::Kind as ServiceKind;
 use crate::output::Report;
 
 pub(crate) fn run(command: &OfflineCommand, arguments: &Arguments) -> ExitCode {
     let group = arguments.group();
     let (result, has_effect) = match command {
-        OfflineCommand::Verify(source) => (examine(source, group, true), false),
-        OfflineCommand::Inspect(source) => (examine(source, group, false), false),
-        OfflineCommand::Restore { backup, directory, node, yes } => {
+        OfflineCommand::Verify(source) => (examine(source, arguments, true), false),
+        OfflineCommand::Inspect(source) => (examine(source, arguments, false), false),
+        OfflineCommand::Restore { backup, directory, node: None, yes } => {
+            (folder::stage(backup, directory, *yes), true)
+        }
+        OfflineCommand::Restore { backup, directory, node: Some(node), yes } => {
             (change::restore(backup, directory, arguments, *node, *yes), true)
         }
         OfflineCommand::DeleteService { path, force, yes } => {
-            (service::delete(path, arguments.service(), *force, *yes), true)
+            (deletion::delete(path, arguments.service(), *force, *yes), true)
         }
         OfflineCommand::Clone { source, new_name, yes } => {
             (change::clone(source, group, *new_name, *yes), true)
         }
         OfflineCommand::Recover { source, node, yes } => {
-            (change::recover(source, group, *node, None, *yes), true)
+            (recover(source, arguments, *node, None, *yes), true)
         }
         OfflineCommand::Rejoin { source, recovered, yes, .. } => {
             (change::rejoin(source, *recovered, *yes), true)
         }
-        OfflineCommand::Skip { source, index, force, yes } => (
-            change::recover(source, group, None, Some(Skip { index: *index, is_forced: *force }), *yes),
-            true,
-        ),
+        OfflineCommand::RejoinService { path, recovered, yes, .. } => {
+            (deletion::rejoin(path, arguments.service(), *recovered, *yes), true)
+        }
+        OfflineCommand::Skip { source, index, force, yes } => {
+            (recover(source, arguments, None, Some(Skip { index: *index, is_forced: *force }), *yes), true)
+        }
     };
     result.unwrap_or_else(Problem::report).print(arguments.json, if has_effect { 3 } else { 1 })
 }
 
-fn examine(source: &Source, group: u64, verify: bool) -> Result<Report, Problem> {
-    if !source.path.is_file() {
-        return Ok(describe::directory(&Findings::of(source, group, verify)?, verify));
+fn examine(source: &Source, arguments: &Arguments, verify: bool) -> Result<Report, Problem> {
+    let path = &source.path;
+    if path.is_file() {
+        if source.store.is_some() {
+            return Err(Kind::WrongPath.because("--store needs a log's directory, but the path is a file"));
+        }
+        return Ok(describe::backup(path, &AnyBackup::verify(path)?));
     }
-    if source.store.is_some() {
-        return Err(Kind::WrongPath.because("--store needs a log's directory, but the path is a file"));
+    if folder::is_backup(path) {
+        return Ok(folder::verify(path));
     }
-    Ok(describe::backup(&source.path, &Backup::verify(&source.path)?))
+    let log = log_in(path)?;
+    let is_of_one_group = match arguments.service() {
+        _ if source.store.is_some() || arguments.has_group() => true,
+        Some(name) => service::kind_of(&log, name) == ServiceKind::Group,
+        None => service::markers(&log).is_empty(),
+    };
+    let findings = if is_of_one_group {
+        Findings::of(source, arguments.group(), verify)?
+    } else {
+        Findings::of_node(path, arguments.service(), verify)?
+    };
+    Ok(describe::directory(&findings, verify))
+}
+
+/// Recovers the group that records the members of the named service.
+fn recover(
+    source: &Source,
+    arguments: &Arguments,
+    node: Option<NodeId>,
+    skip: Option<Skip>,
+    yes: bool,
+) -> Result<Report, Problem> {
+    let Some(name) = arguments.service() else {
+        return change::recover(source, arguments.group(), node, skip, yes);
+    };
+    let group = match service::kind_of(&log_in(&source.path)?, name) {
+        ServiceKind::Group => arguments.group(),
+        _ if skip.is_some() => {
+            let problem = Kind::Refused.because(format_args!("no command of `{name}` stops a whole node"));
+            return Err(
+                problem.remedy("for a range, start the nodes, and run `sharded recover RANGE --skip INDEX`")
+            );
+        }
+        ServiceKind::Sharded => service::metadata_group(&Findings::of_log(&source.path, false)?),
+        ServiceKind::Leaderless => return Ok(deletion::needs_no_recovery(name)),
+    };
+    change::recover(source, group, node, skip, yes)
 }

@@ -1,6 +1,7 @@
 //! The commands for a leaderless store of `quorate-quorum`.
 
 mod files;
+pub(crate) mod service;
 mod status;
 
 use std::path::{Path, PathBuf};
@@ -11,9 +12,10 @@ use quorate_quorum::admin::{Admin, AdminError, BackupFile};
 use quorate_quorum::procedure::{Completed, MemberChange};
 use serde_json::{Value, json};
 
+use crate::Failure;
 use crate::arguments::Arguments;
+use crate::connect::Connection;
 use crate::output::{Report, table, with_progress};
-use crate::{Failure, connect};
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
@@ -67,10 +69,7 @@ pub(crate) fn run(arguments: &Arguments, command: &Command) -> Result<Report, Fa
         Command::Status => {
             online(arguments, command, async |admin| Ok(status::describe(&admin.status().await?)))
         }
-        Command::Health => online(arguments, command, async |admin| {
-            let status = admin.status().await?;
-            Ok(Report { status: (!status.is_healthy()).into(), ..status::describe(&status) })
-        }),
+        Command::Health => online(arguments, command, health),
         Command::RemoveNode { nodes, lost, .. } => online(arguments, command, async |admin| {
             let remove = if *lost { MemberChange::remove_lost_node } else { MemberChange::remove_node };
             let change = nodes.iter().copied().fold(MemberChange::new(), remove);
@@ -95,10 +94,18 @@ fn online(
     work: impl AsyncFnOnce(&Admin) -> Result<Report, Failure>,
 ) -> Result<Report, Failure> {
     crate::execute(command.has_effect(), async {
-        let (transport, seed) = connect::transport(arguments)?;
-        let admin = Admin::new(transport, seed).with_timeout(arguments.timeout);
+        let admin = admin(&Connection::open(arguments)?);
         with_progress(work(&admin), async || "waiting for the cluster".into()).await
     })
+}
+
+fn admin(connection: &Connection) -> Admin {
+    Admin::new(connection.transport.clone(), &connection.seed).with_timeout(connection.timeout)
+}
+
+async fn health(admin: &Admin) -> Result<Report, Failure> {
+    let status = admin.status().await?;
+    Ok(Report { status: (!status.is_healthy()).into(), ..status::describe(&status) })
 }
 
 /// A procedure's error gives its advice in the terms of the Rust API.

@@ -1,5 +1,7 @@
 //! The commands for a cluster of `quorate-sharded`, whatever its state machine.
 
+pub(crate) mod service;
+
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -12,9 +14,10 @@ use quorate_sharded::{
 };
 use serde_json::{Value, json};
 
+use crate::Failure;
 use crate::arguments::Arguments;
+use crate::connect::Connection;
 use crate::output::{Report, or_dash, printable, table, with_progress};
-use crate::{Failure, connect};
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
@@ -96,18 +99,8 @@ impl Command {
 }
 
 pub(crate) async fn run(arguments: &Arguments, command: &Command) -> Result<Report, Failure> {
-    let done = |text: String| Report {
-        text: format!("{}\n", printable(&text)),
-        json: json!({ "result": "done" }),
-        status: 0,
-    };
     let work = async {
-        let mut config = ClientConfig::default();
-        config.timeout = arguments.timeout;
-        let client = || -> Result<Client<Opaque>, Failure> {
-            let (transport, seed) = connect::transport(arguments)?;
-            Ok(Client::connect_with(transport, seed, &config)?)
-        };
+        let client = || client(&Connection::open(arguments)?);
         Ok(match command {
             Command::Status => status(&client()?.last_known_status().await?),
             Command::Health => health(&client()?).await?,
@@ -119,10 +112,7 @@ pub(crate) async fn run(arguments: &Arguments, command: &Command) -> Result<Repo
                 client()?.drain(*node).await?;
                 done(format!("node {node} is drained and can be stopped"))
             }
-            Command::CommitVersion { version } => {
-                client()?.commit_version(*version).await?;
-                done(format!("application version {version} is committed"))
-            }
+            Command::CommitVersion { version } => commit_version(&client()?, *version).await?,
             Command::KeepReplica { node, ranges } => keep_replica(&client()?, *node, ranges).await?,
             Command::Backup { file } => {
                 client()?.backup_to(file).await?;
@@ -150,6 +140,21 @@ pub(crate) async fn run(arguments: &Arguments, command: &Command) -> Result<Repo
         })
     };
     with_progress(work, async || "waiting for the cluster".into()).await
+}
+
+fn client(connection: &Connection) -> Result<Client<Opaque>, Failure> {
+    let mut config = ClientConfig::default();
+    config.timeout = connection.timeout;
+    Ok(Client::connect_with(connection.transport.clone(), &connection.seed, &config)?)
+}
+
+fn done(text: String) -> Report {
+    Report { text: format!("{}\n", printable(&text)), json: json!({ "result": "done" }), status: 0 }
+}
+
+async fn commit_version(client: &Client<Opaque>, version: u32) -> Result<Report, Error> {
+    client.commit_version(version).await?;
+    Ok(done(format!("application version {version} is committed")))
 }
 
 fn status(status: &Status) -> Report {
@@ -205,7 +210,7 @@ fn status(status: &Status) -> Report {
 
 /// A range without a majority fails it too, although that range's last node is healthy.
 async fn health(client: &Client<Opaque>) -> Result<Report, Error> {
-    let Status { mut nodes, ranges, is_stale, .. } = client.last_known_status().await?;
+    let Status { mut nodes, ranges, is_stale, fault_tolerance, .. } = client.last_known_status().await?;
     nodes.retain(|node| node.state != NodeState::Removed);
     let ask = async |node: &NodeStatus| match client.node_health(node.id).await {
         Err(Error::Rejected(problem) | Error::Unavailable(problem)) => Some(problem),
@@ -232,7 +237,7 @@ async fn health(client: &Client<Opaque>) -> Result<Report, Error> {
         text: table(["ID", "ADDRESS", "HEALTH"], rows) + &notes + if is_stale { STALE } else { "" },
         json: json!({
             "healthy": is_healthy, "stale": is_stale, "nodes": Value::from_iter(objects), "unavailable_ranges": lost,
-            "disputed_ranges": disputed,
+            "disputed": !disputed.is_empty(), "disputed_ranges": disputed, "fault_tolerance": fault_tolerance,
         }),
         status: (!is_healthy).into(),
     })

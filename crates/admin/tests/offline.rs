@@ -1,6 +1,7 @@
 //! Runs the commands for files on the stored data of the releases, and on that of this build.
 
 mod change;
+mod kinds;
 mod service;
 mod verify;
 

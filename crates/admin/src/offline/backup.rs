@@ -1,5 +1,7 @@
-//! Verifies a backup file.
+//! Verifies a backup file of any kind of service.
 
+use std::fs::File;
+use std::io::Read;
 use std::path::Path;
 
 use quorate_raft::recovery::offline::{BackupFile, backup_service, verify_backup};
@@ -8,6 +10,48 @@ use quorate_raft::storage::EntryId;
 use super::problem::{Kind, Problem};
 use super::progress::Progress;
 
+pub(super) enum AnyBackup {
+    Group(Backup),
+    #[cfg(feature = "sharded")]
+    Sharded {
+        ranges: usize,
+    },
+    #[cfg(feature = "quorum")]
+    Leaderless {
+        is_whole_store: bool,
+    },
+}
+
+impl AnyBackup {
+    pub(super) fn verify(path: &Path) -> Result<Self, Problem> {
+        let mut start = Vec::new();
+        let read = File::open(path).and_then(|file| file.take(64).read_to_end(&mut start));
+        read.map_err(|error| Problem::io(path, &error))?;
+        if start.starts_with(SHARDED_MAGIC) {
+            Progress::during("verifying", path, |_| verify_sharded(path))
+        } else if start.starts_with(REPLICATION_MAGIC) {
+            Progress::during("verifying", path, |_| verify_leaderless(path))
+        } else {
+            Backup::verify(path).map(Self::Group)
+        }
+    }
+
+    /// Refuses a backup from which a `Cluster` would not restore this service.
+    pub(super) fn require_service(&self, name: &str) -> Result<(), Problem> {
+        match self {
+            Self::Group(Backup { service: Some(recorded), .. }) if recorded != name => Err(Kind::WrongPath
+                .because(format_args!("it is a backup of the service `{recorded}`"))
+                .remedy("name each file SERVICE.backup")),
+            #[cfg(feature = "quorum")]
+            Self::Leaderless { is_whole_store: false } => Err(Kind::WrongPath
+                .because("it has one node's storage instead of a whole service")
+                .remedy("use `quorum verify` and `quorum restore` for such a file")),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// The backup of one Raft group.
 pub(super) struct Backup {
     pub(super) last: EntryId,
     pub(super) instance: Option<u64>,
@@ -39,3 +83,44 @@ impl Backup {
         Err(problem.at(path.display()))
     }
 }
+
+#[cfg(feature = "sharded")]
+fn verify_sharded(path: &Path) -> Result<AnyBackup, Problem> {
+    match quorate_sharded::recovery::verify_backup(path) {
+        Ok(ranges) => Ok(AnyBackup::Sharded { ranges }),
+        Err(error) => Err(Kind::Damaged.because(error).remedy("use another copy")),
+    }
+}
+
+#[cfg(feature = "quorum")]
+fn verify_leaderless(path: &Path) -> Result<AnyBackup, Problem> {
+    use quorate_quorum::storage::Tenant;
+    use quorate_quorum::storage::backup::{BackupError, BackupInfo};
+
+    match BackupInfo::read(path) {
+        Ok(info) if info.style.is_some_and(|style| style != Tenant::Quorums) => {
+            Err(Kind::WrongPath.because("it is a backup of another replication style").at(path.display()))
+        }
+        Ok(info) => Ok(AnyBackup::Leaderless { is_whole_store: info.is_whole_store() }),
+        Err(BackupError::File { source, .. }) if source.kind() != std::io::ErrorKind::InvalidData => {
+            Err(Problem::io(path, &source))
+        }
+        Err(error) => Err(Kind::Damaged.because(error).remedy("use another copy")),
+    }
+}
+
+#[cfg(not(feature = "sharded"))]
+fn verify_sharded(path: &Path) -> Result<AnyBackup, Problem> {
+    let problem = Kind::Unchecked.because("this build cannot read a sharded service's backup");
+    Err(problem.at(path.display()).remedy("build quorate-admin with the feature `sharded`"))
+}
+
+#[cfg(not(feature = "quorum"))]
+fn verify_leaderless(path: &Path) -> Result<AnyBackup, Problem> {
+    let problem = Kind::Unchecked.because("this build cannot read a leaderless store's backup");
+    Err(problem.at(path.display()).remedy("build quorate-admin with the feature `quorum`"))
+}
+
+/// How each version of these formats starts. A build without a kind's crate must know that too.
+const SHARDED_MAGIC: &[u8] = b"quorate-sharded-backup\0";
+const REPLICATION_MAGIC: &[u8] = b"quorate replication backup ";

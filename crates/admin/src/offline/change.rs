@@ -167,7 +167,7 @@ pub(super) fn recover(
             "choose a --service or --group that `inspect` lists, or another node, or `restore` a backup",
         ));
     };
-    let metadata = sharded_metadata(&findings);
+    let metadata = findings.sharded_metadata();
     if let Some(first) = metadata.filter(|first| (first + 1..first + SHARDED_GROUPS).contains(&group)) {
         let problem = format!("the group is a range of quorate-sharded, whose metadata is group {first}");
         return Err(Kind::Refused
@@ -226,7 +226,7 @@ pub(super) fn clone(
 ) -> Result<Report, Problem> {
     let findings = Findings::of(source, store_group, true)?;
     findings.fault().map_or(Ok(()), Err)?;
-    if sharded_metadata(&findings).is_some() {
+    if findings.sharded_metadata().is_some() {
         let problem =
             Kind::Refused.because("a node of quorate-sharded holds only a part of its cluster's data");
         return Err(problem.remedy("use `sharded backup` and `sharded restore`"));
@@ -264,7 +264,7 @@ pub(super) fn rejoin(source: &Source, recovered: Option<EntryId>, yes: bool) -> 
     let findings = Findings::of_log(&source.path, false)?;
     findings.fault().map_or(Ok(()), Err)?;
     let owner = findings.groups.values().find_map(|replica| replica.node);
-    let (Some(group), Some(node)) = (sharded_metadata(&findings), owner) else {
+    let (Some(group), Some(node)) = (findings.sharded_metadata(), owner) else {
         return Err(Kind::Refused
             .because("the log has no range of quorate-sharded")
             .remedy("start the node empty"));
@@ -295,12 +295,6 @@ pub(super) fn rejoin(source: &Source, recovered: Option<EntryId>, yes: bool) -> 
         |_| wording.1,
         |disk, _| Ok(open(&disk)?.remove_group(group).map(|()| last)?),
     ))
-}
-
-/// quorate-sharded tags a replica's store ID with its distance from the metadata group.
-fn sharded_metadata(findings: &Findings) -> Option<u64> {
-    let mut tagged = findings.groups.iter().filter(|(_, replica)| replica.store_tag != 0);
-    tagged.find_map(|(id, replica)| id.checked_sub(replica.store_tag))
 }
 
 fn unchanged(log: &Log, group: u64, verified: &Replica) -> Result<Log, Problem> {
@@ -354,16 +348,12 @@ impl Plan {
         let Self { log, group, node, last, effects, warnings } = self;
         eprintln!("{summary}, in group {group} of the log in {}.", printable(&log.to_string_lossy()));
         eprint!("{}\n{}", effects.join("\n"), warning_lines(&warnings));
-        let written = if yes || is_confirmed() {
+        let written = confirm(yes).and_then(|()| {
             drop(findings);
             Progress::during("writing", &log, |progress| {
                 write(Directory::open(&log).map_err(|error| Problem::io(&log, &error))?, progress)
             })
-        } else {
-            Err(Kind::Refused
-                .because("not confirmed, so nothing was changed")
-                .remedy("to go ahead, add --yes"))
-        };
+        });
         let mut report = written.map_or_else(Problem::report, |last| Report {
             text: result(last),
             json: json!({ "result": "done", "problems": [] }),
@@ -383,6 +373,13 @@ pub(super) fn open(disk: &Directory) -> Result<Log, Problem> {
     let open =
         if disk.path().join("raft-identity").exists() { Log::with_disk_healing } else { Log::with_disk };
     Ok(open(disk.clone(), quorate_wal::Config { sealed_bytes_max: u64::MAX, ..Default::default() })?)
+}
+
+pub(super) fn confirm(yes: bool) -> Result<(), Problem> {
+    if yes || is_confirmed() {
+        return Ok(());
+    }
+    Err(Kind::Refused.because("not confirmed, so nothing was changed").remedy("to go ahead, add --yes"))
 }
 
 fn is_confirmed() -> bool {
@@ -407,4 +404,4 @@ const MOVE_AWAY: &str = "move the node's whole directory away, or restore into a
 const STOP_OTHERS: &str = "Stop all other members first.";
 const SHARDED_RECOVERY: &str = "This is the metadata of quorate-sharded. Run `rejoin` with this last entry on each other node that has its \
     disk, and start those first. Each range without a majority is then recovered from its last copy.";
-const SHARDED_GROUPS: u64 = 1 << 32;
+pub(super) const SHARDED_GROUPS: u64 = 1 << 32;

@@ -6,14 +6,39 @@ use quorate_raft::recovery::offline::Replica;
 use quorate_raft::storage::EntryId;
 use serde_json::{Value, json};
 
-use super::backup::Backup;
+use super::backup::{AnyBackup, Backup};
 use super::directory::Findings;
+use super::leaderless::LeaderlessFile;
 use super::problem::{Kind, Problem};
 use super::service;
 use super::store::Store;
 use crate::output::{Report, or_dash, printable, table};
 
-pub(super) fn backup(path: &Path, backup: &Backup) -> Report {
+pub(super) fn backup(path: &Path, backup: &AnyBackup) -> Report {
+    match backup {
+        AnyBackup::Group(backup) => group_backup(path, backup),
+        #[cfg(feature = "sharded")]
+        AnyBackup::Sharded { ranges } => {
+            other_backup(path, &format!("a sharded service with {ranges} ranges"))
+        }
+        #[cfg(feature = "quorum")]
+        AnyBackup::Leaderless { is_whole_store: true } => other_backup(path, "a leaderless store"),
+        #[cfg(feature = "quorum")]
+        AnyBackup::Leaderless { .. } => other_backup(path, "one node of a leaderless store"),
+    }
+}
+
+#[cfg(any(feature = "quorum", feature = "sharded"))]
+fn other_backup(path: &Path, contents: &str) -> Report {
+    let backup = json!({ "path": path.to_string_lossy(), "contents": contents });
+    Report {
+        text: table(["BACKUP", "CONTENTS"], [[path.display().to_string(), contents.to_owned()]]) + "\nok\n",
+        json: json!({ "result": "ok", "problems": [], "backup": backup }),
+        status: 0,
+    }
+}
+
+fn group_backup(path: &Path, backup: &Backup) -> Report {
     let &Backup { last, instance, bytes, ref service } = backup;
     let name = service.as_ref().map(|name| format!("\nservice: {name}\n")).unwrap_or_default();
     let row = [path.display().to_string(), or_dash(hex(instance)), last.to_string(), bytes.to_string()];
@@ -26,7 +51,7 @@ pub(super) fn backup(path: &Path, backup: &Backup) -> Report {
 }
 
 pub(super) fn directory(findings: &Findings, verify: bool) -> Report {
-    let Findings { log, groups, store, set_aside, problems, .. } = findings;
+    let Findings { log, groups, stores, leaderless, set_aside, problems, .. } = findings;
     let mut warnings = warnings(findings, None);
     warnings.extend(groups.iter().filter_map(|(group, replica)| match replica.poison? {
         (first, last) if first == last => {
@@ -42,7 +67,7 @@ pub(super) fn directory(findings: &Findings, verify: bool) -> Report {
             [group.to_string(), id.to_string(), or_dash(Some(address)), role(*votes)]
         })
     });
-    let mut services = service::names(log);
+    let mut services = service::names(findings);
     services.retain(|group, _| groups.contains_key(group));
     let mut sections = vec![
         section(["SERVICE", "GROUP"], services.iter().map(|(group, name)| [name.clone(), group.to_string()])),
@@ -51,7 +76,8 @@ pub(super) fn directory(findings: &Findings, verify: bool) -> Report {
             groups.iter().map(group_row),
         ),
         section(["GROUP", "MEMBER", "ADDRESS", "ROLE"], members),
-        section(["STORE", "FORMAT", "APPLIED", "REVISION", "KEYS", "DIGEST"], store.iter().map(store_row)),
+        section(["STORE", "FORMAT", "APPLIED", "REVISION", "KEYS", "DIGEST"], stores.iter().map(store_row)),
+        section(["SERVICE", "FILE", "BYTES"], leaderless.iter().map(leaderless_row)),
         section(
             ["SET ASIDE", "BYTES"],
             set_aside.iter().map(|(path, bytes)| [path.display().to_string(), bytes.to_string()]),
@@ -76,7 +102,8 @@ pub(super) fn directory(findings: &Findings, verify: bool) -> Report {
     let json = json!({
         "result": result, "problems": Value::from_iter(problems.iter().map(Problem::json)), "warnings": warnings,
         "log": log.to_string_lossy(), "groups": Value::from_iter(groups.iter().map(|group| group_json(group, services.get(group.0)))),
-        "store": store.as_ref().map(store_json), "set_aside": Value::from_iter(set_aside),
+        "store": stores.first().map(store_json), "stores": Value::from_iter(stores.iter().map(store_json)),
+        "leaderless": leaderless.as_ref().map(leaderless_json), "set_aside": Value::from_iter(set_aside),
     });
     Report { text: sections.join("\n"), json, status }
 }
@@ -155,6 +182,14 @@ fn store_json(Store { path, format, checkpoint, revision, keys, digest }: &Store
         "path": path.to_string_lossy(), "format": format, "applied": checkpoint.as_ref().map(|at| at.index()),
         "revision": revision, "keys": keys, "digest": hex(*digest),
     })
+}
+
+fn leaderless_row(LeaderlessFile { service, path, bytes }: &LeaderlessFile) -> [String; 3] {
+    [service.clone(), path.display().to_string(), bytes.to_string()]
+}
+
+fn leaderless_json(LeaderlessFile { service, path, bytes }: &LeaderlessFile) -> Value {
+    json!({ "service": service, "path": path.to_string_lossy(), "bytes": bytes })
 }
 
 fn section<const N: usize>(header: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {

@@ -68,7 +68,7 @@ fn object(node: &NodeStatus) -> Value {
     })
 }
 
-fn role(node: &NodeStatus) -> &'static str {
+pub(super) fn role(node: &NodeStatus) -> &'static str {
     match node.role {
         Role::Joining => "joining",
         Role::Leaving => "leaving",

@@ -51,6 +51,32 @@ async fn a_backup_is_restored_under_its_own_name() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_folder_is_staged_whole_or_not_at_all() {
+    let data = Data::empty();
+    fs::create_dir(data.path("monday")).unwrap();
+    data.expect("restore monday node --yes", WRONG_PATH);
+    for name in ["orders", "users"] {
+        data.back_up_service(name).await;
+        fs::copy(data.path("orders.backup"), data.path(&format!("monday/{name}.backup"))).unwrap();
+    }
+    data.expect("verify monday", WRONG_PATH);
+    fs::copy(data.path("users.backup"), data.path("monday/users.backup")).unwrap();
+    fs::rename(data.path("monday"), data.path("monday.partial")).unwrap();
+    data.expect("restore monday.partial node --yes", DAMAGED);
+    fs::rename(data.path("monday.partial"), data.path("monday")).unwrap();
+    data.expect("restore monday node", REFUSED);
+    assert_eq!(data.run("restore orders.backup node --yes").0, 2);
+    assert!(!data.path("node").exists());
+
+    // An interrupted command has left this.
+    fs::create_dir_all(data.path("node/restore.partial/other.backup")).unwrap();
+    data.expect("restore monday node --yes", DONE);
+    assert_eq!(data.expect("verify node/restore", OK)["services"][1]["name"], "users");
+    assert_eq!(contents(&data.path("node")).len(), 4);
+    data.unchanged("node", || drop(data.expect("restore monday node --yes", REFUSED)));
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_only_copy_of_a_service_is_deleted_only_by_force() {
     let data = Data::empty();
     for name in ["orders", "orders-2"] {

@@ -1,0 +1,45 @@
+//! Leads a command to the services of a `quorate::Cluster`, whatever their kinds, or else to a Raft group.
+
+mod all;
+mod nodes;
+pub(crate) mod removal;
+mod service;
+
+use quorate_raft::client::ClientError;
+
+use self::nodes::Nodes;
+use crate::arguments::{Arguments, Command};
+use crate::connect::Connection;
+use crate::output::Report;
+use crate::{Failure, commands};
+
+pub(crate) async fn run(arguments: &Arguments, command: &Command) -> Result<Report, Failure> {
+    let connection = Connection::open(arguments)?;
+    let group = connection.raft(arguments.group())?;
+    let name = arguments.service();
+    if arguments.has_group() || (name.is_none() && !all::covers(command)) {
+        return commands::run(&group, command).await;
+    }
+    let nodes = Nodes::find(&connection).await?;
+    if !nodes.is_cluster() {
+        return commands::run(&group, command).await.map_err(explain_earlier_release);
+    }
+    let Some(name) = name else { return all::run(&nodes, command).await };
+    match nodes.services().iter().find(|service| service.name == name) {
+        Some(service) => service::run(&nodes, service, command).await,
+        // The Raft client waits for a service that is about to start, and its error lists the others.
+        None => commands::run(&group, command).await,
+    }
+}
+
+/// Servers that have only other groups may be the nodes of a `Cluster` that cannot list its services.
+fn explain_earlier_release(error: Failure) -> Failure {
+    match error.downcast_ref::<ClientError>() {
+        Some(refusal @ ClientError::Refused(cause)) if refusal.is_unknown_group() => {
+            let hint =
+                "a `Cluster` of release 0.1.4 or earlier needs --service, or the word `sharded` or `quorum`";
+            ClientError::Refused(format!("{cause}; {hint}")).into()
+        }
+        _ => error,
+    }
+}
