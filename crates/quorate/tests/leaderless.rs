@@ -1,5 +1,7 @@
 //! The life cycle of a leaderless store, in a cluster that has no other service.
 
+#![allow(clippy::unwrap_used, reason = "a helper of a test may panic")]
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

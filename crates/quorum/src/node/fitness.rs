@@ -20,6 +20,7 @@ pub(crate) const CLOCK_BEHIND: &str = "the node's clock is behind most members' 
 
 const BOOTSTRAPPING: &str =
     "the node is bootstrapping its cluster, and waits for the other initial members; start them";
+#[cfg(feature = "procedures")]
 pub(crate) const REPLACING: &str = "the node is not a member yet, and waits for state transfer, which begins once each member has \
                                     answered or has been silent for 10 s";
 pub(crate) const TRANSFERRING: &str = "the node is copying its data from the other members by state transfer";

@@ -167,3 +167,28 @@ impl Pending {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::crdt::{State, Update};
+
+    #[test]
+    fn an_update_is_confirmed_only_by_a_replica_that_holds_it_in_its_generation() {
+        let mut written = State::default();
+        written.apply(&Update::increment(1), StoreId::new(1), 0, 0).unwrap();
+        let record = Record::Crdt(Box::new(written.clone())).encode();
+        let result = |found: &State| {
+            let update = Unconfirmed { record: record.clone(), done: Done::Set };
+            update.result(&Record::Crdt(Box::new(found.clone())), 2)
+        };
+        let unknown = Err(Error::Indeterminate { acked: 0, needed: 2 });
+        assert_eq!(result(&State::default()), unknown);
+
+        let mut found = written;
+        found.apply(&Update::increment(5), StoreId::new(2), 0, 0).unwrap();
+        assert_eq!(result(&found), Ok(Done::Set));
+        found.start_generation();
+        assert_eq!(result(&found), unknown);
+    }
+}
