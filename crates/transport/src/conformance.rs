@@ -31,7 +31,7 @@
 //!   bodies reach it before the message limit. A queue of the largest bodies that holds at most 16 MiB always passes.
 //! - Clause 23 is broken if a burst of 512 small messages takes longer than both 2 s and ten round trips, three times in a row.
 //! - A run first [measures the bandwidth](Report::bandwidth), and its time limits allow each transfer twice the time that it
-//!   needs at that rate. The cases move about 40 MB, so they take minutes on a slow network unless Tokio's clock is paused.
+//!   needs at that rate. The cases move over 10 MB, so they can take minutes on a slow network unless Tokio's clock is paused.
 //! - The kit tests the contract, and does not run the protocols. Raft's timeouts must still suit the network's round trip, and
 //!   the application's commands and snapshots its bandwidth.
 
