@@ -30,7 +30,7 @@ const TOTAL: u64 = 12;
 
 /// The sum of each key's commands.
 #[derive(Default, Serialize, Deserialize)]
-struct Counters(BTreeMap<Vec<u8>, u64>);
+pub(crate) struct Counters(BTreeMap<Vec<u8>, u64>);
 
 impl Shard for Counters {
     type Command = u64;
@@ -103,7 +103,7 @@ fn config(data: &Path, host: &str) -> Config {
     config
 }
 
-async fn open(config: Config, network: &MemoryNetwork, host: &str) -> Result<Cluster> {
+pub(crate) async fn open(config: Config, network: &MemoryNetwork, host: &str) -> Result<Cluster> {
     let connect =
         |_, node| async move { Ok::<Arc<dyn Transport>, Infallible>(Arc::new(network.join_at(node, host))) };
     Ok(Cluster::start_with(config, connect).await?)
@@ -115,7 +115,7 @@ async fn open_all(data: &Path) -> Result<[Cluster; 3]> {
     Ok([open_host(HOSTS[0]).await?, open_host(HOSTS[1]).await?, open_host(HOSTS[2]).await?])
 }
 
-fn instance() -> Instance {
+pub(crate) fn instance() -> Instance {
     Instance::new("web-1", "web.invalid:80")
 }
 

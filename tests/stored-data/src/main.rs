@@ -8,7 +8,9 @@
 
 mod broker;
 mod cluster;
+mod data_types;
 mod events;
+mod journal;
 mod kv;
 mod kv_commands;
 mod leader_repairs;
@@ -25,6 +27,7 @@ mod raft_versions;
 mod registry;
 #[cfg(test)]
 mod replication;
+mod scheduled_backups;
 mod sharded;
 mod sharded_recovery;
 mod staged;
@@ -77,6 +80,8 @@ async fn main() -> Result {
     quorum_changes::write_pending_join(&data).await?;
     leader_repairs::write_corrupt_key(&data).await?;
     leader_repairs::write_long_record(&data).await?;
+    journal::write(&data).await?;
+    scheduled_backups::write(&data).await?;
     cluster::write(&data).await
 }
 

@@ -1,0 +1,210 @@
+//! The directory of a `Cluster` of one node, and the folder of its scheduled backups. It has each kind of service, a state
+//! machine with an exact schema, and each leaderless data type.
+
+use std::path::Path;
+use std::time::Duration;
+
+use quorate::cluster::{Backups, Cluster, Config, Handle};
+use quorate::sharded;
+use quorate_core::Schema;
+use quorate_discovery::Discovery;
+use quorate_kv::handle::Stop;
+use quorate_kv::lock::job::JobEvent;
+use quorate_raft::client::Queryable;
+use quorate_raft::{ApplyContext, Node, SerdeStateMachine};
+use quorate_replication::Store;
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::{self, Counters};
+use crate::{CLUSTER_NAME, Result, data_types, named_network, pairs};
+
+const DIRECTORY: &str = "single-node";
+const BACKUPS: &str = "scheduled-backups";
+const INTERVAL: Duration = Duration::from_secs(10);
+const FILES: [&str; 4] = ["counters.backup", "notes.backup", "registry.backup", "settings.backup"];
+
+/// The commands so far. The archives hold this field, so it cannot change.
+#[derive(Default, Serialize, Deserialize)]
+struct Notes {
+    notes: Vec<String>,
+}
+
+impl SerdeStateMachine for Notes {
+    type Command = String;
+    type Response = ();
+
+    const SCHEMA: Schema = Schema::exact();
+
+    fn apply(&mut self, note: String, _: &ApplyContext) {
+        self.notes.push(note);
+    }
+}
+
+impl Queryable for Notes {
+    type Query = ();
+    type Answer = ();
+
+    fn query(&self, (): ()) {}
+}
+
+/// The services that a scheduled backup includes.
+struct Services {
+    cluster: Cluster,
+    kv: quorate_kv::Member,
+    notes: Node<Notes>,
+    counters: sharded::Client<Counters>,
+    registry: Discovery,
+}
+
+impl Services {
+    async fn start(config: Config) -> Result<Self> {
+        let cluster = cluster::open(config, &named_network(CLUSTER_NAME)?, "a").await?;
+        let kv = cluster.kv("settings").await?;
+        let notes = cluster.raft("notes", Notes::default()).await?;
+        let counters = cluster.sharded("counters").await?;
+        let registry = cluster.discovery("registry").await?;
+        Ok(Self { cluster, kv, notes, counters, registry })
+    }
+
+    async fn start_leaderless(&self) -> Result<Store> {
+        let store = self.cluster.quorum("users", data_types::keyspaces()).await?;
+        self.cluster.ready().await?;
+        Ok(store)
+    }
+
+    /// Waits for the next scheduled backup, and returns the number of its run.
+    async fn back_up(&self, backups: Backups) -> Result<u64> {
+        let runner = self.cluster.schedule_backups(&self.kv, backups)?;
+        let mut events = runner.events();
+        loop {
+            match events.next().await.ok_or("the job has stopped")?? {
+                JobEvent::Acquired(_) => {}
+                JobEvent::Succeeded(number) => {
+                    runner.shutdown().await;
+                    return Ok(number);
+                }
+                event => return Err(format!("the backup has failed: {event:?}").into()),
+            }
+        }
+    }
+
+    async fn stop(self) {
+        let stop = self.cluster.shutdown().await;
+        assert!(matches!(stop, Stop::Shutdown), "{stop:?}");
+    }
+
+    #[cfg(test)]
+    async fn check(&self) -> Result {
+        for ((key, value), amount) in pairs().zip(1..) {
+            assert_eq!(self.kv.get(&key).await?.ok_or("a key is missing")?.value, value);
+            assert_eq!(self.counters.propose(&key, 1).await?, amount + 1);
+        }
+        let notes = self.notes.read(|state| state.notes.clone()).await?;
+        assert_eq!(notes, ["in the snapshot", "in the log"]);
+        let listed = self.registry.watch("web")?.next().await.ok_or("the watch ended")?;
+        assert_eq!(listed.instances(), [cluster::instance()]);
+        Ok(())
+    }
+}
+
+fn config(directory: &Path) -> Config {
+    let mut config = Config::new(CLUSTER_NAME, directory, "memory:a", "");
+    config.size = 1;
+    config.cache_bytes = 1 << 20;
+    config
+}
+
+fn names(directory: &Path) -> Result<Vec<String>> {
+    let mut names = Vec::new();
+    for entry in directory.read_dir()? {
+        names.push(entry?.file_name().to_string_lossy().into_owned());
+    }
+    names.sort();
+    Ok(names)
+}
+
+/// The first backup has the key-value store's history, and the second does not.
+pub(crate) async fn write(data: &Path) -> Result {
+    let node = Services::start(config(&data.join(DIRECTORY))).await?;
+    data_types::write(&node.start_leaderless().await?).await?;
+    for ((key, value), amount) in pairs().zip(1..) {
+        node.kv.put(&key, &value).await?;
+        node.counters.propose(&key, amount).await?;
+    }
+    node.notes.propose("in the snapshot".to_owned()).await?;
+    node.notes.snapshot().await?;
+    node.notes.propose("in the log".to_owned()).await?;
+    // Dropping the registration while the node runs would remove the instance.
+    let registration = node.registry.register("web", cluster::instance(), Duration::from_secs(3600)).await?;
+
+    let backups = Backups::new(data.join(BACKUPS), INTERVAL);
+    assert_eq!(node.back_up(backups.clone()).await?, 1);
+    assert_eq!(node.back_up(backups.without_history()).await?, 2);
+    node.stop().await;
+    drop(registration);
+    for folder in names(&data.join(BACKUPS))? {
+        assert_eq!(names(&data.join(BACKUPS).join(folder))?, FILES);
+    }
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_released_node_restarts_with_each_data_type_and_continues_its_backups() -> Result {
+    crate::since("9bbc8f43", async |data| {
+        let node = Services::start(config(&data.join(DIRECTORY))).await?;
+        let store = node.start_leaderless().await?;
+        node.check().await?;
+        data_types::check(&store).await?;
+        data_types::check_updates(&store).await?;
+
+        let before = names(&data.join(BACKUPS))?;
+        assert_eq!(node.back_up(Backups::new(data.join(BACKUPS), INTERVAL).keep(2)).await?, 3);
+        let after = names(&data.join(BACKUPS))?;
+        let is_pruned = after.len() == 2 && after.contains(&before[1]) && !after.contains(&before[0]);
+        assert!(is_pruned, "the series must continue: {before:?}, {after:?}");
+        node.stop().await;
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_released_scheduled_backup_restores_each_service() -> Result {
+    use quorate_core::NodeId;
+    use quorate_raft::{Backup, Log};
+
+    crate::since("9bbc8f43", async |data| {
+        let folders = names(&data.join(BACKUPS))?;
+        assert_eq!(folders.len(), 2);
+        for name in &folders {
+            let folder = data.join(BACKUPS).join(name);
+            assert_eq!(names(&folder)?, FILES);
+            let directory = data.join(format!("restored-{name}"));
+            let log = Log::open(directory.join("log"))?;
+            for service in ["notes", "registry", "settings"] {
+                let backup = Backup::load(folder.join(format!("{service}.backup")))?;
+                assert_eq!(backup.service(), Some(service));
+                backup.restore(log.group(NodeId::from_name(service).get()), 7)?;
+            }
+            drop(log);
+
+            let mut config = config(&directory);
+            config.await_restore = true;
+            let node = Services::start(config).await?;
+            node.counters.restore_from(folder.join("counters.backup")).await?;
+            node.cluster.ready().await?;
+            node.check().await?;
+            let newest = node.kv.get("quorate/backups/newest").await?;
+            assert_eq!(
+                newest.is_some(),
+                *name == folders[1],
+                "only the second backup has a record of the first"
+            );
+            let series = node.kv.get("quorate/backups/series").await?.ok_or("the series is missing")?;
+            assert!(name.as_bytes().ends_with(&series.value), "{name}");
+            node.stop().await;
+        }
+        Ok(())
+    })
+    .await
+}
