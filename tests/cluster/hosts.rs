@@ -183,6 +183,12 @@ fn released_program(version: &str) -> String {
 
 #[tokio::test]
 #[ignore = "needs the release's program"]
+async fn a_rolling_upgrade_from_0_1_4_loses_nothing_and_can_be_undone() {
+    upgrade_and_undo("0.1.4").await;
+}
+
+#[tokio::test]
+#[ignore = "needs the release's program"]
 async fn a_rolling_upgrade_from_0_1_3_loses_nothing_and_can_be_undone() {
     upgrade_and_undo("0.1.3").await;
 }

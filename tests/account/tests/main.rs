@@ -17,6 +17,12 @@ const VERSION_1: &str = env!("CARGO_BIN_EXE_account-1");
 
 #[tokio::test]
 #[ignore = "needs the release's program"]
+async fn a_rolling_upgrade_from_0_1_4_adds_a_field_and_a_command_and_loses_nothing() {
+    upgrade_under_load(upgrade_within_format_2_1).await;
+}
+
+#[tokio::test]
+#[ignore = "needs the release's program"]
 async fn a_rolling_upgrade_from_0_1_3_adds_a_field_and_a_command_and_loses_nothing() {
     upgrade_under_load(upgrade_within_format_2_1).await;
 }

@@ -4,6 +4,7 @@ extern crate v0_1_1 as released;
 
 mod styles;
 mod typed;
+mod without_data_types;
 
 /// Whether the release opens a file that the current version has used.
 const CAN_DOWNGRADE: bool = true;

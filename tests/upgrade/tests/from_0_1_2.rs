@@ -3,6 +3,7 @@
 extern crate v0_1_2 as released;
 
 mod styles;
+mod without_data_types;
 
 /// Whether the release opens a file that the current version has used.
 const CAN_DOWNGRADE: bool = true;

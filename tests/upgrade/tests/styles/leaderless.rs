@@ -9,13 +9,13 @@ use quorate_transport::MemoryNetwork;
 /// Defines the same steps for one version of the crate.
 macro_rules! version {
     ($module:ident, $version:ident) => {
-        mod $module {
-            pub(super) use $version::Store;
+        pub(crate) mod $module {
+            pub(crate) use $version::Store;
             use $version::*;
 
             use super::*;
 
-            pub(super) fn config(node: u64, is_first: bool) -> Config {
+            pub(crate) fn config(node: u64, is_first: bool) -> Config {
                 let view = View::new(3, (1..=4_u64).map(|node| Member::new(node.into())));
                 let mut config = Config::new(node.into(), view);
                 let modes =
@@ -27,7 +27,7 @@ macro_rules! version {
                 config
             }
 
-            pub(super) async fn start(
+            pub(crate) async fn start(
                 network: &MemoryNetwork,
                 file: &Path,
                 node: u64,
@@ -40,7 +40,7 @@ macro_rules! version {
             }
 
             /// Checks the keys of all earlier steps in each mode, then writes this step's.
-            pub(super) async fn step(store: &Store, step: u8) {
+            pub(crate) async fn step(store: &Store, step: u8) {
                 let id = KeyspaceId::new;
                 let (causal, latest) = (store.causal(id(0)).unwrap(), store.last_writer(id(1)).unwrap());
                 let latest = latest.within(Duration::from_secs(30));
@@ -120,42 +120,4 @@ async fn a_store_is_upgraded_one_node_at_a_time_and_then_changes_members() {
     news[1].replace_node(4, 1).await.unwrap();
     use_all(&olds, &news).await;
     assert!(news.iter().all(|store| store.progress().mismatches.is_empty()));
-}
-
-#[tokio::test(start_paused = true)]
-async fn data_types_and_expiry_are_refused_until_all_members_are_upgraded() {
-    use current::quorum::error::{Error, StoreError};
-    use current::quorum::{Keyspace, Store};
-
-    let network = MemoryNetwork::new(1.into());
-    let directory = tempfile::tempdir().unwrap();
-    let file = |node: u64| directory.path().join(node.to_string());
-    let mut olds = Vec::new();
-    for node in 1..=4 {
-        olds.push(old::start(&network, &file(node), node, true).await);
-    }
-    for store in &olds {
-        store.filled().await.unwrap();
-    }
-    let mut news = Vec::new();
-    for (step, node) in (0..).zip((1..=4).rev()) {
-        old::step(&olds[0], step).await;
-        olds.pop().unwrap().shutdown().await;
-        let config = new::config(node, false).keyspace("carts".into(), Keyspace::SET);
-        let storage = current::Redb::open(file(node)).unwrap();
-        let store = Store::start(Arc::new(network.join(node.into())), storage, config).await.unwrap();
-        store.filled().await.unwrap();
-        news.push(store);
-
-        let sessions =
-            news[0].last_writer(current::KeyspaceId::new(1)).unwrap().within(Duration::from_secs(30));
-        let expiring = sessions.put_with_ttl("session", "ada", Duration::from_secs(3600)).await;
-        let added = news[0].set("carts").unwrap().add("ada", "book").await;
-        for result in [expiring, added] {
-            let is_refused = matches!(result, Err(StoreError::Failed(Error::Unsupported { .. })));
-            assert!(if olds.is_empty() { result.is_ok() } else { is_refused }, "{result:?}");
-        }
-    }
-    new::step(&news[3], 4).await;
-    assert!(news[3].set("carts").unwrap().get("ada").await.unwrap().contains("book"));
 }

@@ -1,3 +1,3 @@
-mod leaderless;
+pub(crate) mod leaderless;
 mod multi_leader;
 mod single_leader;
