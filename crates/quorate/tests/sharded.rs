@@ -1,5 +1,7 @@
 //! The life cycle of a sharded service in a `Cluster`.
 
+#![expect(clippy::unwrap_used, reason = "the helpers of tests may panic")]
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
