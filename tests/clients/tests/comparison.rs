@@ -31,7 +31,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const LIMIT: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, PartialEq, Debug)]
-enum Stack {
+pub(crate) enum Stack {
     Hyper,
     Reqwest,
     Client,
@@ -65,7 +65,7 @@ async fn compare(plain: Stack, ours: &[Stack], failures: impl AsyncFn(Stack) -> 
     }
 }
 
-async fn compare_all(failures: impl AsyncFn(Stack) -> usize) {
+pub(crate) async fn compare_all(failures: impl AsyncFn(Stack) -> usize) {
     compare(Stack::Hyper, AROUND_HYPER, &failures).await;
     compare(Stack::Reqwest, AROUND_REQWEST, &failures).await;
 }
@@ -147,7 +147,7 @@ fn request(method: Method, body: &'static str) -> Request<Bytes> {
 
 /// A server that works for `time` on one request, and meanwhile answers any other with `duplicate`. The work stops if its
 /// caller leaves. The first request waits for `queued` before that.
-fn exclusive(queued: Duration, time: Duration, duplicate: u16) -> Router {
+pub(crate) fn exclusive(queued: Duration, time: Duration, duplicate: u16) -> Router {
     let count = Count::default();
     let key = Arc::new(Semaphore::new(1));
     Router::new().fallback(async move |_: Bytes| {
@@ -160,7 +160,7 @@ fn exclusive(queued: Duration, time: Duration, duplicate: u16) -> Router {
     })
 }
 
-async fn pay(stack: Stack, app: Router) -> usize {
+pub(crate) async fn pay(stack: Stack, app: Router) -> usize {
     // The gateway does not trust its caller's key.
     let mut payment = request(if stack == Stack::Gateway { Method::PUT } else { Method::POST }, "5 EUR");
     payment.headers_mut().insert("idempotency-key", 7.into());

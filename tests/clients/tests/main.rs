@@ -7,6 +7,7 @@ mod bodies;
 mod budget;
 mod cases;
 mod comparison;
+mod effects;
 mod ejection;
 mod grpc;
 mod hedges;

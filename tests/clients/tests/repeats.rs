@@ -27,14 +27,14 @@ type Answer = BoxFuture<'static, io::Result<Response<Body>>>;
 
 /// The balanced client, or `ClientLayer` around `Balance`, over backends without sockets.
 #[derive(Clone)]
-enum Subject {
+pub(crate) enum Subject {
     Client(Client),
     Layer(Balancer<Mock>, ClientLayer),
 }
 
 impl Subject {
     /// `answer` gets the backend's name.
-    fn new(
+    pub(crate) fn new(
         is_layer: bool,
         names: &[&str],
         answer: impl Fn(&str, Request<Body>) -> Answer + Send + Sync + 'static,
@@ -56,7 +56,7 @@ impl Subject {
     }
 
     /// Returns the status, or `None` after an error.
-    async fn call(&self, method: Method, path: &str) -> Option<u16> {
+    pub(crate) async fn call(&self, method: Method, path: &str) -> Option<u16> {
         let request = Request::builder().method(method).uri(path).body(Body::empty()).unwrap();
         let status = match self {
             Self::Client(client) => client.send(request).await.ok()?.status(),
@@ -79,11 +79,11 @@ impl Subject {
 
 /// What an attempt gets after so many seconds. Status 0 is a broken connection.
 #[derive(Clone, Copy, Debug)]
-struct Reply(u32, u16);
+pub(crate) struct Reply(pub(crate) u32, pub(crate) u16);
 
 const STUCK: Reply = Reply(1000, 200);
 
-fn reply(Reply(seconds, code): Reply) -> Answer {
+pub(crate) fn reply(Reply(seconds, code): Reply) -> Answer {
     Box::pin(async move {
         sleep(seconds * SECOND).await;
         if code == 0 { Err(ErrorKind::ConnectionReset.into()) } else { Ok(status(code)) }

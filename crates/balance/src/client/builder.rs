@@ -156,11 +156,7 @@ impl Builder {
         use quorate_resilience::http_middleware::internal::Reqwest;
 
         let connect: Connect = Arc::new(move |_, config| {
-            Transport::from_service(Reqwest::new(
-                client.clone(),
-                config.replay_limit,
-                config.user_attempt_timeout(),
-            ))
+            Transport::from_service(Reqwest::new(client.clone(), config.user_attempt_timeout()))
         });
         Self { connect, kind: Kind::Reqwest, ..self }
     }

@@ -25,6 +25,11 @@ impl Hedging {
     pub(super) fn restart(&mut self) {
         self.due = Instant::now().checked_add(self.delay);
     }
+
+    /// Gives the open attempts no further hedge.
+    pub(super) fn stop(&mut self) {
+        self.due = None;
+    }
 }
 
 impl<T> Retries<'_, T> {
@@ -70,7 +75,7 @@ impl<T> Retries<'_, T> {
         if starts_at_once {
             hedging.due = Some(Instant::now());
         } else if is_stopped || failure.hint().is_some() {
-            hedging.due = None;
+            hedging.stop();
         }
     }
 

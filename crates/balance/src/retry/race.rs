@@ -79,9 +79,13 @@ impl<T> Retries<'_, T> {
         standing: Option<Standing>,
         result: R,
     ) -> Option<R> {
-        let has_overtaken = standing == Some(Standing::Decisive) && race.has_earlier(attempt);
-        if let Some(hedging) = self.hedging.as_mut().filter(|_| has_overtaken) {
-            hedging.account.refund_all();
+        if let Some(hedging) = &mut self.hedging {
+            match standing {
+                Some(Standing::Decisive) if race.has_earlier(attempt) => hedging.account.refund_all(),
+                // The request has its answer, and waits only for the hedges that may have caused it.
+                Some(Standing::Conflict) if !race.has_earlier(attempt) => hedging.stop(),
+                _ => {}
+            }
         }
         race.end(attempt, standing, result)
     }

@@ -2,9 +2,9 @@
 
 pub(super) mod body;
 pub(super) mod error;
-#[cfg(feature = "reqwest")]
-mod lent_body;
 pub(super) mod proof;
+#[cfg(feature = "reqwest")]
+mod redirect;
 pub(super) mod replay;
 mod routed;
 #[cfg(feature = "reqwest")]

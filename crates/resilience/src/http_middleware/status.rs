@@ -72,10 +72,12 @@ pub fn weigh(verdict: Verdict, status: StatusCode, headers: &HeaderMap, is_read:
     let standing = match (verdict, by_status) {
         (Verdict::Failure(failure), _) if !failure.is_permanent() => Standing::Provisional,
         (Verdict::Failure(_), _) | (_, Verdict::Failure(_)) => Standing::Final,
-        (_, Verdict::Success) => Standing::Decisive,
         _ if is_read => Standing::Decisive,
-        // The server is working on another attempt. That may be a later one, if this one waited in a queue.
-        _ if status == StatusCode::CONFLICT => Standing::Provisional,
+        // The write is still to be done elsewhere.
+        _ if matches!(status.as_u16(), 307 | 308) => Standing::Final,
+        (_, Verdict::Success) => Standing::Decisive,
+        // Another attempt may hold, or have changed, the resource. That may be a later one, if this one waited in a queue.
+        _ if matches!(status.as_u16(), 404 | 409 | 410 | 412) => Standing::Conflict,
         _ => Standing::Final,
     };
     let is_failure = matches!(verdict, Verdict::Failure(_));

@@ -233,7 +233,7 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         }
     }
 
-    fn stop_hedging(&mut self) {
+    pub(super) fn stop_hedging(&mut self) {
         self.hedge_at = Time::MAX;
         self.is_hedge_due = false;
         self.awaits_token = false;

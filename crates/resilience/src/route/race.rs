@@ -7,7 +7,9 @@ pub enum Standing {
     Decisive,
     /// It ends the call unless an earlier attempt is open, because it may be the server's reaction to a duplicate.
     Final,
-    /// It is held while any other attempt is open.
+    /// It is held while any other attempt is open, because it may be the effect of a later one. It is not retried.
+    Conflict,
+    /// It is held while any other attempt is open, and may be retried.
     Provisional,
 }
 
@@ -53,7 +55,7 @@ impl<R> Race<R> {
         let ends_call = match standing {
             Some(Standing::Decisive) => true,
             Some(Standing::Final) => !self.has_earlier(attempt),
-            Some(Standing::Provisional) | None => false,
+            Some(Standing::Conflict | Standing::Provisional) | None => false,
         };
         let is_last = self.open.is_empty();
         if ends_call || is_last && self.held.is_none() {

@@ -9,13 +9,14 @@ use http::request::Parts;
 use http::{Request, Response};
 use http_body::Body;
 use reqwest::{ResponseBuilderExt, Url};
+use tokio::task::coop::unconstrained;
 use tokio::time::Instant;
 use tower_layer::Layer;
 use tower_service::Service;
 
 use super::body::Replay;
 use super::error::Summary;
-use super::lent_body::LentBody;
+use super::redirect::{LentBody, YieldWatch};
 use super::{BoxError, BoxFuture, ClientError, ClientService, REPLAY_LIMIT, ReplayBody, proof};
 
 /// Lets a reqwest client take `http` requests.
@@ -32,8 +33,8 @@ pub struct Reqwest<S> {
 
 impl<S> Reqwest<S> {
     /// For the balanced client, whose timers follow a long upload.
-    pub fn new(inner: S, replay_limit: usize, attempt_timeout: Option<Duration>) -> Self {
-        let bytes_max = replay_limit.max(REPLAY_LIMIT);
+    pub fn new(inner: S, attempt_timeout: Option<Duration>) -> Self {
+        let bytes_max = REPLAY_LIMIT;
         let timed_bytes_max = if attempt_timeout.is_some() { bytes_max } else { usize::MAX };
         Self { inner, bytes_max, timed_bytes_max, deadline: None }
     }
@@ -94,13 +95,17 @@ async fn await_lent(
     lent: LentBody,
     body: ReplayBody,
 ) -> Result<Response<reqwest::Body>, BoxError> {
-    let mut response = pin!(response);
+    // Tokio's budget would make the future yield, which looks like a redirect.
+    let mut response = pin!(unconstrained(response));
+    let mut has_yielded = false;
     let mut has_waited = false;
     let mut is_first_request = true;
     let result = poll_fn(|cx| {
         // The poll that fails may drop the bytes itself, so the check comes before it.
-        is_first_request = !has_waited || lent.is_kept();
-        let polled = response.as_mut().poll(cx);
+        is_first_request = !has_waited || lent.is_kept() && !has_yielded;
+        let watch = YieldWatch::new(cx.waker());
+        let polled = response.as_mut().poll(&mut Context::from_waker(&watch.waker()));
+        has_yielded |= polled.is_pending() && watch.has_woken_itself();
         has_waited |= polled.is_pending();
         polled
     })

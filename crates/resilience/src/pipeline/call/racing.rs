@@ -167,6 +167,10 @@ where
         if standing == Some(Standing::Decisive) && race.has_earlier(attempt) {
             route.with_account(HedgeAccount::refund_all);
         }
+        if standing == Some(Standing::Conflict) && !race.has_earlier(attempt) {
+            // The call has its answer, and waits only for the hedges that may have caused it.
+            this.flow.stop_hedging();
+        }
         let Some(finish) = race.end(attempt, standing, finish) else {
             this.flow.leave_race(hedge, verdict);
             return Next::Wait(None);

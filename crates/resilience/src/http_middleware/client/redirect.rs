@@ -1,11 +1,15 @@
 //! Shows whether reqwest has followed a redirect, for a body that it gets as bytes.
 //!
 //! reqwest reports a refused connection in the same way before and after a redirect, and bytes do not show whether they were
-//! read. But reqwest keeps the bytes for as long as it may have to send them. It drops them when 301, 302 or 303 turns the
-//! request into a GET, which are the redirects that may follow an effect.
+//! read. So a request counts as unsent only if neither of two signs of a further request has appeared:
+//!
+//! - [`YieldWatch`]: reqwest's future yields once for each redirect that it follows.
+//! - [`LentBody`]: a middleware has copied the request, or the bytes are gone, as when another task has sent them.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
+use std::task::{Wake, Waker};
+use std::thread::{self, ThreadId};
 
 use bytes::Bytes;
 
@@ -19,6 +23,16 @@ struct Owner(Arc<Bytes>);
 
 /// A request extension that notices a middleware's copy of the request, which would keep the bytes after a redirect.
 struct CloneWatch(Arc<AtomicBool>);
+
+/// The waker for one poll of reqwest's future.
+///
+/// After a redirect, tower-http's `FollowRedirect` wakes its own task and returns `Pending`. A future that only waits for a
+/// connection is woken later, or by another thread.
+pub(super) struct YieldWatch {
+    task: Waker,
+    poller: ThreadId,
+    has_woken_itself: AtomicBool,
+}
 
 impl LentBody {
     /// Begins to observe the request that has these extensions.
@@ -38,6 +52,31 @@ impl LentBody {
     /// Whether the original request still has the bytes.
     pub(super) fn is_kept(&self) -> bool {
         self.bytes.strong_count() > 0 && !self.was_cloned.load(Ordering::Relaxed)
+    }
+}
+
+impl YieldWatch {
+    pub(super) fn new(task: &Waker) -> Arc<Self> {
+        let poller = thread::current().id();
+        Arc::new(Self { task: task.clone(), poller, has_woken_itself: AtomicBool::new(false) })
+    }
+
+    pub(super) fn waker(self: &Arc<Self>) -> Waker {
+        Waker::from(self.clone())
+    }
+
+    /// Call it right after the poll, because the same thread may later wake the task for I/O.
+    pub(super) fn has_woken_itself(&self) -> bool {
+        self.has_woken_itself.load(Ordering::Relaxed)
+    }
+}
+
+impl Wake for YieldWatch {
+    fn wake(self: Arc<Self>) {
+        if thread::current().id() == self.poller {
+            self.has_woken_itself.store(true, Ordering::Relaxed);
+        }
+        self.task.wake_by_ref();
     }
 }
 
