@@ -62,7 +62,8 @@ pub struct Config {
     /// node's health and stop checks until it has data. Default none.
     pub adding: Vec<String>,
     /// The services that the next upgrade removes, or brings back with their data. Where they run, they do not count in the node's
-    /// health and stop checks. Default none.
+    /// health and stop checks. It also takes the leaderless store's keyspaces that this release lacks, as after a rollback. Their
+    /// records stay on disk. Default none.
     pub removing: Vec<String>,
     /// The ID of a lost node whose place this one takes. By default a new directory gets a new ID. No running node may have it.
     pub node: Option<NodeId>,
