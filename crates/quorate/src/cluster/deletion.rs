@@ -14,7 +14,7 @@ impl Cluster {
     /// **Deletes** this node's data of a service that the program no longer starts, unless that is the sharded one. It does nothing if
     /// there is none, so the call can stay in a program that never starts that service. Make it before the services start.
     ///
-    /// After a recovery, use `quorate-admin delete-service` instead. If this process starts the service after it has deleted
+    /// After a recovery, use `quorate-admin rejoin-service` instead. If this process starts the service after it has deleted
     /// data, the service joins its peers but does not start empty, unless it is in [`adding`](super::Config::adding).
     ///
     /// # Cancel safety
