@@ -1,5 +1,7 @@
 //! The operator's tasks that cover all services, and their refusals. The life-cycle test runs the tasks under load.
 
+#![expect(clippy::unwrap_used, reason = "the helpers of tests may panic")]
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
