@@ -188,9 +188,9 @@ impl Load {
         }
     }
 
-    /// Checks that a node's own copies have reached `floors`.
-    pub async fn check_loaded(&self, entrance: &Entrance, floors: &Floors) {
-        for access in &entrance.accesses {
+    /// Checks that a node's own copy of a service has reached `floors`.
+    pub async fn check_loaded(&self, entrance: &Entrance, service: &str, floors: &Floors) {
+        for access in entrance.accesses.iter().filter(|access| access.workload.service() == service) {
             for key in keys(access.workload) {
                 let found = match timeout(LOCAL_READ_MAX, access.target.read_locally(key.name)).await {
                     Ok(None) => continue,

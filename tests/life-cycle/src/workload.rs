@@ -62,6 +62,12 @@ pub(crate) struct Workload {
     pub(crate) is_linearizable: bool,
 }
 
+impl Workload {
+    pub(crate) fn service(self) -> &'static str {
+        self.name.split_once('/').map_or(self.name, |(service, _)| service)
+    }
+}
+
 /// What a write does to its key's number.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Writes {

@@ -39,6 +39,10 @@ fn check(nodes: usize, event: Event) {
     if let Err(report) = run(seed, nodes, &[event]) {
         panic!("{report}");
     }
+    for pair in waiting::PAIRS.iter().filter(|pair| pair.event == event.name) {
+        writeln!(std::io::stderr(), "skipped: {:?} in {}: {}", pair.subjects, pair.event, pair.reason)
+            .unwrap();
+    }
 }
 
 /// Ends at the first event that breaks a property, and returns a report.
@@ -64,10 +68,9 @@ fn run(seed: u64, nodes: usize, events: &[Event]) -> Result<(), String> {
     })
 }
 
-/// Reports the pairs that are known to fail as skipped, and returns the other violations.
+/// Leaves out the violations of the pairs that are known to fail.
 fn unexpected(event: &Event, mut violations: Vec<Violation>) -> Vec<Violation> {
     for pair in waiting::PAIRS.iter().filter(|pair| pair.event == event.name) {
-        writeln!(std::io::stderr(), "skipped: {} in {}: {}", pair.subject, pair.event, pair.reason).unwrap();
         violations.retain(|violation| !pair.covers(violation));
     }
     violations

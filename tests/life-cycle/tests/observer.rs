@@ -1,6 +1,6 @@
 //! Follows one node's health, as a probe does. It checks that a ready node has its data, and that an unready one says why.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -20,7 +20,10 @@ pub(crate) enum Cause {
 }
 
 impl Cause {
-    /// A reason names the cause if it has one of these phrases.
+    fn is_named_in(self, reason: &str) -> bool {
+        self.phrases().iter().any(|phrase| reason.contains(phrase))
+    }
+
     fn phrases(self) -> &'static [&'static str] {
         match self {
             Self::Joining => &["catching up", "state transfer", "yet to give this node a vote"],
@@ -61,45 +64,41 @@ pub(crate) struct Observer {
 }
 
 impl Observer {
+    /// Each service is checked alone, so that one that is slow to become healthy hides no fault of another.
     pub(crate) async fn run(self) {
-        let mut was_ready = false;
+        let mut healthy = BTreeSet::new();
         // Since when each service has given a reason that names none of the causes.
         let mut unexplained = BTreeMap::new();
-        loop {
-            let health = self.node.health();
-            let is_ready = health.is_ok();
-            if is_ready && !was_ready {
-                self.load.check_loaded(&self.entrance, &self.floors).await;
-            }
-            was_ready = is_ready;
-            if is_ready
-                || health.is_err_and(|why| why.is_stopped() || why.to_string() == "the node is stopping")
-            {
-                unexplained.clear();
-            } else {
-                self.check_reasons(&mut unexplained);
+        while !self.is_stopping() {
+            // The added service does not count in the node's health until all nodes run it.
+            for service in self.node.status().services.into_iter().filter(|it| it.name != ADDED_SERVICE) {
+                let name = service.name;
+                let Err(reason) = service.health else {
+                    unexplained.remove(&name);
+                    if healthy.insert(name.clone()) {
+                        self.load.check_loaded(&self.entrance, &name, &self.floors).await;
+                    }
+                    continue;
+                };
+                healthy.remove(&name);
+                let causes = self.causes.of(self.number);
+                if causes.iter().any(|cause| cause.is_named_in(&reason.to_string())) {
+                    unexplained.remove(&name);
+                } else if unexplained.entry(name.clone()).or_insert_with(Instant::now).elapsed()
+                    >= PASSING_MAX
+                {
+                    unexplained.remove(&name);
+                    let detail =
+                        format!("node {} has the causes {causes:?}, but says: {reason}", self.number);
+                    self.load.report(&name, Property::TrueReason, detail);
+                }
             }
             sleep(PROBE_INTERVAL).await;
         }
     }
 
-    fn check_reasons(&self, unexplained: &mut BTreeMap<String, Instant>) {
-        let causes = self.causes.of(self.number);
-        let phrases = Vec::from_iter(causes.iter().flat_map(|cause| cause.phrases()));
-        // The added service does not count in the node's health until all nodes run it.
-        for service in self.node.status().services.into_iter().filter(|it| it.name != ADDED_SERVICE) {
-            let reason = service.health.err().map(|why| why.to_string());
-            let Some(reason) = reason.filter(|reason| !phrases.iter().any(|it| reason.contains(**it))) else {
-                unexplained.remove(&service.name);
-                continue;
-            };
-            let since = unexplained.entry(service.name.clone()).or_insert_with(Instant::now);
-            if since.elapsed() >= PASSING_MAX {
-                *since = Instant::now();
-                let detail = format!("node {} has the causes {causes:?}, but says: {reason}", self.number);
-                self.load.report(&service.name, Property::TrueReason, detail);
-            }
-        }
+    fn is_stopping(&self) -> bool {
+        self.node.health().is_err_and(|why| why.is_stopped() || why.to_string() == "the node is stopping")
     }
 }
 

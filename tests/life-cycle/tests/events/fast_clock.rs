@@ -25,5 +25,8 @@ async fn run(world: &mut World) -> Result {
     world.run_for(20).await;
     world.cluster.set_clock_ahead(node, Duration::ZERO);
     world.cluster.restart(node).await?;
+    world.until_ready().await?;
+    // The true time passes the latest timestamp that the wrong clock has given out.
+    world.run_for(30).await;
     Ok(())
 }

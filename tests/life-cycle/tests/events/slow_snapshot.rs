@@ -20,7 +20,7 @@ async fn run(world: &mut World) -> Result {
     // The other nodes discard the start of their logs.
     world.run_for(10).await;
     world.begin_fault().await;
-    world.environment.snapshot_load_time.set(Duration::from_secs(3));
+    world.environment.snapshot_load_time.set(Duration::from_secs(8));
     world.cluster.replace_disk_keeping_id(node).await?;
     world.environment.snapshot_load_time.set(Duration::ZERO);
     world.until_ready().await
