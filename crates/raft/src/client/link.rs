@@ -18,7 +18,7 @@ use super::exchange::Exchange;
 use super::polls::Polls;
 use super::protocol::{Code, Failure, Reply, Request};
 use super::server::Responder;
-use super::servers::{AnsweredBy, Choice, Servers};
+use super::servers::{Choice, Servers};
 use super::{ClientConfig, ClientError, Consistency, in_task, local};
 use crate::engine::Slot;
 use crate::types::read_token::ReadToken;
@@ -413,17 +413,17 @@ impl Link {
         };
         match &reply {
             Err(Failure { code: Code::OtherCluster, .. }) => {
-                servers.record_answer(node, AnsweredBy::OtherCluster);
+                servers.met_other_cluster(node);
                 servers.forget(node);
             }
             // Its leader is not this cluster's.
             Ok(Reply { result: Err(failure @ Failure { code: Code::Successor, .. }), .. }) => {
-                servers.record_answer(node, AnsweredBy::NoOtherCluster);
+                servers.met_possible_member();
                 servers.met_successor(node);
                 return Err(failure.clone());
             }
             Ok(Reply { leader: Some(_), .. }) => servers.met_own_cluster(),
-            Ok(_) => servers.record_answer(node, AnsweredBy::NoOtherCluster),
+            Ok(_) => servers.met_possible_member(),
             Err(_) => {}
         }
         reply

@@ -3,8 +3,9 @@
 mod pinned;
 mod search;
 mod successor;
+mod takeover;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -17,6 +18,7 @@ use tokio::time::Instant;
 
 use self::search::{Found, Search};
 use self::successor::Successor;
+use self::takeover::Takeover;
 use super::exchange::ClusterPin;
 use crate::types::seed::Seed;
 
@@ -57,9 +59,7 @@ struct State {
     searches: u64,
     /// Why most servers did not accept the credential or the cluster name in the last search, if none did.
     refusal: Option<String>,
-    /// The servers whose latest answer was that of another cluster, by [name](Servers::name_of). An answer from a working own
-    /// cluster clears it.
-    taken_over: BTreeSet<String>,
+    takeover: Takeover,
 }
 
 impl State {
@@ -70,13 +70,6 @@ impl State {
         self.address = address.or_else(|| self.members.get(&node).cloned());
         *self.current.insert(Choice { node, turn: self.turn })
     }
-}
-
-/// What an answer shows about its server. One that is still starting may belong to any cluster.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum AnsweredBy {
-    OtherCluster,
-    NoOtherCluster,
 }
 
 /// The server to call, from [`Servers::current`].
@@ -200,7 +193,7 @@ impl Servers {
         }
         let follows_replacement = state.foreign.is_some();
         let named = self.named(&state);
-        let taken_over = named.iter().filter(|name| state.taken_over.contains(*name)).count();
+        let taken_over = state.takeover.in_last_round();
         let is_replaced = !follows_replacement && 2 * taken_over > named.len();
         is_replaced.then(|| {
             format!(
@@ -211,34 +204,26 @@ impl Servers {
         })
     }
 
-    /// Records whether a server has answered as a member of another cluster.
-    pub(super) fn record_answer(&self, node: NodeId, cluster: AnsweredBy) {
+    /// Records an answer from a member of another cluster. Only the chosen server's address is known, so only that one counts.
+    pub(super) fn met_other_cluster(&self, node: NodeId) {
         let mut state = self.lock();
-        if cluster == AnsweredBy::NoOtherCluster && state.taken_over.is_empty() {
-            return;
-        }
-        let Some(name) = self.name_of(node, &state) else { return };
-        // Each name that has left the seed would otherwise stay.
+        let Some(Choice { turn, .. }) = state.current.filter(|choice| choice.node == node) else { return };
+        let name = if self.seeds.is_empty() { Some(node.to_string()) } else { state.address.clone() };
+        let Some(name) = name else { return };
         let named = self.named(&state);
-        state.taken_over.retain(|other| *other != name && named.contains(other));
-        if cluster == AnsweredBy::OtherCluster {
-            state.taken_over.insert(name);
-        }
+        state.takeover.record(name, turn, &named);
+    }
+
+    /// Records an answer from a server through which this client's cluster may return: a member without a leader, a restored
+    /// copy, or a node that waits on an empty disk.
+    pub(super) fn met_possible_member(&self) {
+        self.lock().takeover = Takeover::default();
     }
 
     /// The names of the servers that the user has given: the seeds' addresses, or the listed IDs.
     fn named(&self, state: &State) -> Vec<String> {
         let listed = self.listed.iter().map(|(id, _)| id.to_string());
         state.resolved.iter().cloned().chain(listed).collect()
-    }
-
-    /// A server's ID if the servers are listed, and otherwise its address. Only that of the chosen server is known.
-    fn name_of(&self, node: NodeId, state: &State) -> Option<String> {
-        if self.seeds.is_empty() {
-            return Some(node.to_string());
-        }
-        let is_chosen = state.current.is_some_and(|choice| choice.node == node);
-        if is_chosen { state.address.clone() } else { None }
     }
 
     /// What [`current`](Self::current) returns if it need not search.
@@ -296,7 +281,7 @@ impl Servers {
     pub(super) fn met_own_cluster(&self) {
         let state = &mut *self.lock();
         state.successor = None;
-        state.taken_over.clear();
+        state.takeover = Takeover::default();
         if let Some(foreign) = &mut state.foreign {
             foreign.clear();
         }

@@ -16,8 +16,8 @@ use quorate_driver::Handle;
 use quorate_transport::{Body, CallError, Message, Status, StatusCode};
 use tokio::time::Instant;
 
+use super::Servers;
 use super::search::{RESOLVE_MAX, resolve};
-use super::{AnsweredBy, Servers};
 use crate::client::exchange::other_cluster;
 use crate::client::protocol::{Code, Expected, Failure};
 use crate::node::driver::Request;
@@ -69,6 +69,7 @@ impl Servers {
                 }
                 // Only a server of this cluster gets as far as to fail.
                 Err(CallError::Remote(status)) if status.code() == StatusCode::Failed => {
+                    self.met_possible_member();
                     if let Some(foreign) = &mut self.lock().foreign {
                         foreign.clear();
                     }
@@ -116,7 +117,7 @@ impl Servers {
             // A concurrent first call has reached another cluster.
             Some((DONE, ..)) => StatusCode::Failed,
             Some((OTHER_CLUSTER, theirs, body)) => {
-                self.record_answer(node, AnsweredBy::OtherCluster);
+                self.met_other_cluster(node);
                 if let Some(theirs) =
                     theirs.filter(|theirs| self.is_replaced_by(*theirs, body[..] == [1], node) == Some(true))
                 {
@@ -126,7 +127,7 @@ impl Servers {
                 StatusCode::Rejected
             }
             Some((kind @ (REJECTED | SUCCESSOR), _, reason)) => {
-                self.record_answer(node, AnsweredBy::NoOtherCluster);
+                self.met_possible_member();
                 if kind == SUCCESSOR {
                     self.met_successor(node);
                 }
