@@ -33,6 +33,11 @@ impl Deployment {
                 "users" => {
                     users = Some(Box::pin(cluster.quorum(name, [(USERS, Keyspace::LAST_WRITER)])).await?)
                 }
+                "users-with-one-replica" => {
+                    let keyspaces = [(USERS, Keyspace::LAST_WRITER)];
+                    let start = cluster.quorum_with("users", keyspaces, |it| it.set_replicas(1));
+                    users = Some(Box::pin(start).await?);
+                }
                 _ => drop(Box::pin(cluster.raft(name, Counter::<true>::default())).await?),
             }
         }
@@ -398,9 +403,8 @@ async fn a_service_whose_data_is_gone_does_not_start_empty() {
 #[tokio::test(start_paused = true)]
 async fn a_leaderless_store_does_not_serve_without_its_only_replica() {
     let deployment = Deployment::new();
-    let nodes = deployment.three("users").await;
+    let nodes = deployment.three("users-with-one-replica").await;
     let store = nodes[0].users.as_ref().unwrap();
-    store.set_replicas(1).await.unwrap();
     for key in 0..20u8 {
         store.last_writer(USERS).unwrap().put(vec![key], CANARY).await.unwrap();
     }
@@ -409,7 +413,7 @@ async fn a_leaderless_store_does_not_serve_without_its_only_replica() {
     for size in [3, 1] {
         let mut config = deployment.config(2);
         config.size = size;
-        assert!(deployment.try_node(config, "users").await.is_err());
+        assert!(deployment.try_node(config, "users-with-one-replica").await.is_err());
         sleep(MINUTE).await;
     }
 }
