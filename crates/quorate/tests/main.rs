@@ -5,6 +5,7 @@ mod backups;
 mod config;
 mod embedding;
 mod fixture;
+mod hazards;
 mod leaderless;
 mod leaderless_client;
 mod networks;

@@ -61,12 +61,14 @@ impl Cluster {
         } else {
             None
         };
-        let is_added = is_added && is_new && !self.config.await_restore;
-        let slot = self.registry.claim(name, Admission { layout, bootstrap_ban, is_added, is_removed })?;
+        let awaits_restore = self.config.await_restore;
+        let is_added = is_added && is_new && !awaits_restore;
+        let admission = Admission { layout, bootstrap_ban, is_added, is_removed, awaits_restore };
+        let slot = self.registry.claim(name, admission)?;
         for marker in &markers {
             check_against(marker, name, layout.kind)?;
         }
-        let backup = StagedBackup::claim(&directory.path, name, !is_new, self.config.await_restore)?;
+        let backup = StagedBackup::claim(&directory.path, name, !is_new, awaits_restore)?;
 
         // A client of one of these groups keeps trying, because its service may start soon.
         let mut expected = Vec::from_iter(resources.directory.groups_with_data());

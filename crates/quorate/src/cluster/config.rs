@@ -59,7 +59,7 @@ pub struct Config {
     /// nodes, until the restore is complete. Off by default.
     pub await_restore: bool,
     /// The services that this upgrade adds to a running cluster. One forms only once the last node has it, so it does not count in the
-    /// node's health and stop checks until it has data. Default none.
+    /// node's health and stop checks until it has formed. Default none.
     pub adding: Vec<String>,
     /// The services that the next upgrade removes, or brings back with their data. Where they run, they do not count in the node's
     /// health and stop checks. It also takes the leaderless store's keyspaces that this release lacks, as after a rollback. Their

@@ -30,9 +30,16 @@ impl Cluster {
         let service = name.to_owned();
         let layout = Layout { kind: Kind::RAFT, group: None };
         // Holding the name keeps the service from starting during the deletion.
-        let _slot = self
-            .registry
-            .claim(name, Admission { layout, bootstrap_ban: None, is_added: false, is_removed: false })?;
+        let _slot = self.registry.claim(
+            name,
+            Admission {
+                layout,
+                bootstrap_ban: None,
+                is_added: false,
+                is_removed: false,
+                awaits_restore: false,
+            },
+        )?;
         let group = group_of(name)?;
         let is_only_copy = {
             let resources = Arc::clone(&resources);

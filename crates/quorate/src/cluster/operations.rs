@@ -12,12 +12,16 @@ use super::service::{History, Service};
 use super::{Cluster, Error};
 
 /// Each of these tasks covers all services, except those that are being [added](super::Config::adding) or
-/// [removed](super::Config::removing). `quorate-admin` does the same from a shell.
+/// [removed](super::Config::removing). A task fails with [`Error::Start`] if there is no other service.
+/// `quorate-admin` does the same from a shell.
 impl Cluster {
     /// Removes a stopped node from all services. After `Ok`, its directory can be erased, and the next node can stop.
     ///
     /// At least [`size`](super::Config::size) nodes must remain. Without this call, the services remove a node that has been
     /// silent for 5 minutes.
+    ///
+    /// The call can be repeated, so it succeeds for an ID that no service has. Check an ID that a person has typed, or use
+    /// `quorate-admin remove-node`, which says whether the node was a member.
     ///
     /// ```
     /// use std::time::Duration;

@@ -117,11 +117,7 @@ impl Server {
 
     /// One attempt, so that the operator sees each obstacle at once.
     async fn remove(&self, node: NodeId) -> Result<(), BoxError> {
-        let services = self.registry.all_services()?;
-        if services.is_empty() {
-            return Err("no service has been started".into());
-        }
-        for (name, service) in services {
+        for (name, service) in self.registry.all_services()? {
             service.remove_member(node).await.map_err(|error| format!("{name}: {error}"))?;
         }
         Ok(())

@@ -63,12 +63,13 @@ impl State {
 
     /// Adds the likely cause to the problem of a service that has not formed, although others on this node have.
     fn explain(&self, entry: &Entry, problem: &str) -> String {
-        if entry.has_data() {
+        if entry.has_formed() {
             return problem.to_owned();
         }
         let is_unannounced = entry.is_required() && self.entries.values().any(Entry::has_data);
         match entry.admission.bootstrap_ban {
             Some(reason) => format!("{problem} ({reason})"),
+            None if entry.admission.awaits_restore => format!("{problem} ({AWAITS_RESTORE})"),
             None if is_unannounced => format!("{problem} ({NOT_IN_ADDING})"),
             None => problem.to_owned(),
         }
@@ -109,6 +110,8 @@ pub(super) struct Admission {
     pub(super) is_added: bool,
     /// Whether the service is in `Config::removing`.
     pub(super) is_removed: bool,
+    /// As `Config::await_restore`.
+    pub(super) awaits_restore: bool,
 }
 
 impl Entry {
@@ -116,9 +119,13 @@ impl Entry {
         self.is_marked || self.service.as_ref().is_some_and(|it| it.has_data())
     }
 
+    fn has_formed(&self) -> bool {
+        self.is_marked || self.service.as_ref().is_some_and(|it| it.has_formed())
+    }
+
     /// Whether it counts in the node's health and stop checks. During a rolling upgrade that adds or removes it, too few nodes run it.
     fn is_required(&self) -> bool {
-        !self.admission.is_removed && (!self.admission.is_added || self.has_data())
+        !self.admission.is_removed && (!self.admission.is_added || self.has_formed())
     }
 }
 
@@ -166,11 +173,15 @@ impl Registry {
         if self.lock().is_closed {
             return Err(Error::Stopping);
         }
+        let entries = self.required();
+        if entries.is_empty() {
+            return Err(Error::start("the task", self.why_no_required_service()));
+        }
         let started = |(name, entry): (String, Entry)| match entry.service {
             Some(service) => Ok((name, service)),
             None => Err(Error::task("use", &name, STARTING)),
         };
-        self.required().into_iter().map(started).collect()
+        entries.into_iter().map(started).collect()
     }
 
     pub(super) fn is_required(&self, name: &str) -> bool {
@@ -340,4 +351,6 @@ const DRAIN_MAX: Duration = Duration::from_secs(5);
 const NO_SERVICE: &str = "no service has been started";
 const NO_REQUIRED_SERVICE: &str = "no service has been started, except for those in `adding` and `removing`";
 const STARTING: &str = "it is starting";
+const AWAITS_RESTORE: &str = "`await_restore` is set, so it waits for the node that restores it; if the backup lacks this \
+                              service, unset that on all nodes to start the service empty";
 const NOT_IN_ADDING: &str = "if an upgrade adds this service, list it in `adding` until all nodes run it";

@@ -23,6 +23,11 @@ pub(super) trait Service: Send + Sync {
     /// Whether the service has formed or joined on this node.
     fn has_data(&self) -> bool;
 
+    /// Whether this node knows that the service has formed, even if it has none of the data yet.
+    fn has_formed(&self) -> bool {
+        self.has_data()
+    }
+
     /// Succeeds once this node has loaded the service's data, and while its calls can succeed.
     fn health(&self) -> Result<(), Unhealthy>;
 
@@ -52,7 +57,8 @@ pub(super) trait Service: Send + Sync {
     async fn shutdown(&self) -> Stop;
 
     /// Removes a stopped node from the service, and returns once the service has all its copies without that node. It
-    /// succeeds if the node is no member. The caller limits the wait, and may repeat the call after an error.
+    /// succeeds if the node is no member. It fails and changes nothing if the node is running, or if fewer than `size` members
+    /// would remain. The caller limits the wait, and may repeat the call after an error.
     async fn remove_member(&self, node: NodeId) -> Result<(), BoxError>;
 
     /// Writes the whole service to one new file, with each write that was acknowledged before the call.

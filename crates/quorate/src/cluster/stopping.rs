@@ -200,6 +200,12 @@ async fn stays(transport: &dyn Transport, member: NodeId) -> bool {
     }
 }
 
+/// Whether a node answers, even if it is stopping.
+#[cfg(feature = "redb")]
+pub(super) async fn is_running(transport: &dyn Transport, node: NodeId) -> bool {
+    IS_DRAINED.call(transport, node, &()).await.is_ok()
+}
+
 /// Answers the peers' question until the result is dropped.
 pub(super) fn answer_peers(transport: &dyn Transport, lifecycle: Lifecycle) -> Option<Registration> {
     let registered = IS_DRAINED.serve(transport, move |_, ()| std::future::ready(Ok(lifecycle.is_drained())));

@@ -240,15 +240,15 @@ impl<A: 'static> TestCluster<A> {
         Ok(())
     }
 
-    /// Cuts a node off from the other nodes and the existing clients, until [`heal`](Self::heal).
+    /// Cuts a node off from the other nodes, including later ones, and from the existing clients, until [`heal`](Self::heal).
     #[doc(alias = "partition")]
     pub fn isolate(&self, number: usize) {
-        self.network.memory.isolate(self.nodes[number].id);
+        self.network.isolate(self.nodes[number].id);
     }
 
     /// Ends all isolation.
     pub fn heal(&self) {
-        self.network.memory.heal_all();
+        self.network.heal();
     }
 
     /// Stops all nodes, and then deletes their directories. Dropping the cluster does the same without waiting for the nodes.

@@ -122,6 +122,11 @@ impl<S: StateMachine, H: GroupServer> Service for Group<S, H> {
         self.node.status().durable > 0
     }
 
+    fn has_formed(&self) -> bool {
+        // Nothing is durable while the first snapshot arrives.
+        self.has_data() || self.node.status().leader.is_some()
+    }
+
     fn health(&self) -> Result<(), Unhealthy> {
         self.server.health()
     }

@@ -4,6 +4,7 @@
 
 mod file;
 mod member;
+mod presence;
 mod settings;
 
 use std::sync::Arc;
@@ -12,12 +13,14 @@ use std::time::Duration;
 use quorate_core::NodeId;
 use quorate_replication::quorum::view::Zone;
 use quorate_replication::quorum::{Config, Keyspace, KeyspaceId, Member, Seed, Store, admin};
+use quorate_transport::{Registration, Transport};
 
 use self::file::StoreFile;
 use self::member::Leaderless;
 pub use self::settings::QuorumSettings;
 use crate::cluster::admission::Admitted;
 use crate::cluster::config::group_of;
+use crate::cluster::error::BoxError;
 use crate::cluster::kind::{Kind, Layout};
 use crate::cluster::node::blocking;
 use crate::cluster::{Cluster, Error, Handle};
@@ -93,17 +96,27 @@ impl Cluster {
         let layout = Layout { kind: Kind::QUORUM, group: None };
         let Admitted { mut slot, may_bootstrap, backup } =
             self.admit(&resources, name, layout, file.has_data()).await?;
+        let transport = Arc::clone(&resources.transport);
+        let mut seed = Seed::new(&self.config.seed, size);
+        let mut announcement = None;
+        if file.has_data() || backup.is_some() {
+            announcement = Some(presence::announce(&*transport).map_err(|error| slot.failed(error))?);
+        }
         if let Some(backup) = backup {
+            if let Some(other) = presence::find_other(&*transport, &seed).await {
+                return Err(slot.failed(format!(
+                    "node {other} has this store or restores it too, so nothing was restored; stop all old nodes, and give the \
+                     backup to only one node; for this node to join the other, erase its directory"
+                )));
+            }
             file = blocking(move || file.restore(backup)).await?.map_err(|error| slot.failed(error))?;
         }
         let markers = resources.directory.markers().map_err(|error| slot.failed(error))?;
-        let transport = Arc::clone(&resources.transport);
         drop(resources);
 
         let has_data = file.has_data();
         let damaged = file.damaged();
         let await_restore = self.config.await_restore;
-        let mut seed = Seed::new(&self.config.seed, size);
         // The backups of single nodes form a cluster together. An empty node waits for the restored ones, and joins them.
         seed.may_bootstrap = may_bootstrap
             && if await_restore {
@@ -131,22 +144,45 @@ impl Cluster {
             _ => slot.failed(error),
         })?;
 
-        let server = match damaged.filter(|_| store.view().replicas == 1) {
+        let companions = match damaged.filter(|_| store.view().replicas == 1) {
             Some(damaged) => Err(slot.failed(format!(
                 "{} had the only replica of its keys; restore a backup, or delete it to accept the loss",
                 damaged.display()
             ))),
-            None => admin::Server::start(&store, transport).map_err(|error| slot.failed(error)),
+            None => Companions::start(&store, &transport, announcement).map_err(|error| slot.failed(error)),
         };
-        match server {
-            Ok(server) => slot.keep(server),
+        match companions {
+            Ok(companions) => slot.keep(companions),
             Err(error) => {
                 store.shutdown().await;
                 return Err(error);
             }
         }
-        slot.fill(Arc::new(Leaderless { store: store.clone(), node: self.node_id(), size })).await?;
+        let transport = Arc::downgrade(&transport);
+        slot.fill(Arc::new(Leaderless { store: store.clone(), node: self.node_id(), size, transport }))
+            .await?;
         Ok(store)
+    }
+}
+
+/// What answers other processes for as long as the store runs.
+struct Companions {
+    _admin: admin::Server,
+    _announcement: Registration,
+}
+
+impl Companions {
+    /// A node that was empty has no `announcement` yet.
+    fn start(
+        store: &Store,
+        transport: &Arc<dyn Transport>,
+        announcement: Option<Registration>,
+    ) -> Result<Self, BoxError> {
+        let announcement = match announcement {
+            Some(announcement) => announcement,
+            None => presence::announce(&**transport)?,
+        };
+        Ok(Self { _admin: admin::Server::start(store, Arc::clone(transport))?, _announcement: announcement })
     }
 }
 

@@ -1,5 +1,6 @@
 //! The in-memory network of a test, with a latency that the test can change.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
@@ -17,6 +18,7 @@ struct State {
     faults: Faults,
     transports: Vec<Weak<Faulty>>,
     client_count: u64,
+    isolated: BTreeSet<NodeId>,
 }
 
 impl Network {
@@ -26,7 +28,22 @@ impl Network {
 
     /// Connects a node. Its address follows from its number, so a node on a new disk has the address of the old one.
     pub(super) fn join(&self, number: usize, node: NodeId) -> Arc<dyn Transport> {
-        self.with_latency(Arc::new(self.memory.join_at(node, &host(number))))
+        let transport = self.with_latency(Arc::new(self.memory.join_at(node, &host(number))));
+        // The memory network isolates a node only from the IDs that it knows at that time.
+        for &isolated in self.lock().isolated.iter().filter(|isolated| **isolated != node) {
+            self.memory.cut(isolated, node);
+        }
+        transport
+    }
+
+    pub(super) fn isolate(&self, node: NodeId) {
+        self.lock().isolated.insert(node);
+        self.memory.isolate(node);
+    }
+
+    pub(super) fn heal(&self) {
+        self.lock().isolated.clear();
+        self.memory.heal_all();
     }
 
     pub(super) fn join_as_client(&self) -> Arc<dyn Transport> {

@@ -1,23 +1,27 @@
 //! The life cycle of a running leaderless store.
 
 use std::path::Path;
+use std::sync::Weak;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use quorate_core::NodeId;
 use quorate_driver::handle::{Stop, Unhealthy, UnsafeToStop};
 use quorate_replication::quorum::procedure::ProcedureError;
-use quorate_replication::quorum::{Store, View};
+use quorate_replication::quorum::{Member, Store, View};
+use quorate_transport::Transport;
 use tokio::time::timeout;
 
 use crate::cluster::error::BoxError;
 use crate::cluster::service::{History, Service};
+use crate::cluster::stopping::is_running;
 use crate::cluster::{Handle, Replicated};
 
 pub(super) struct Leaderless {
     pub(super) store: Store,
     pub(super) node: NodeId,
     pub(super) size: usize,
+    pub(super) transport: Weak<dyn Transport>,
 }
 
 impl Leaderless {
@@ -27,17 +31,45 @@ impl Leaderless {
             && view.members.len().min(view.replicas.into()) < FAULT_TOLERANT_REPLICAS_MIN
     }
 
-    /// Whether `size` members remain without this node, after the change in progress.
-    fn may_leave(&self, view: &View) -> bool {
-        let members = view.next.as_ref().unwrap_or(&view.members);
-        members.iter().filter(|member| member.node != self.node).count() >= self.size
+    /// Whether `size` members remain without `node`, after the change in progress.
+    fn may_leave(&self, view: &View, node: NodeId) -> bool {
+        next_members(view).iter().filter(|member| member.node != node).count() >= self.size
     }
+
+    async fn check_removal(&self, node: NodeId) -> Result<(), BoxError> {
+        let view = self.store.view();
+        if next_members(&view).iter().all(|member| member.node != node) {
+            return Ok(());
+        }
+        let transport = self.transport.upgrade().ok_or("this node has stopped")?;
+        if is_running(&*transport, node).await {
+            return Err(format!("node {node} is running; stop it first").into());
+        }
+        if !self.may_leave(&self.store.view(), node) {
+            let size = self.size;
+            return Err(format!(
+                "no spare can take the place of node {node}; start a new node, or lower `size` from {size} first"
+            )
+            .into());
+        }
+        Ok(())
+    }
+}
+
+/// The members after the change in progress.
+fn next_members(view: &View) -> &[Member] {
+    view.next.as_ref().unwrap_or(&view.members)
 }
 
 #[async_trait]
 impl Service for Leaderless {
     fn has_data(&self) -> bool {
         self.store.view().is_member(self.node)
+    }
+
+    /// A store starts only once it has formed, or has found its members.
+    fn has_formed(&self) -> bool {
+        true
     }
 
     fn health(&self) -> Result<(), Unhealthy> {
@@ -50,13 +82,13 @@ impl Service for Leaderless {
 
     async fn can_outlast_stop(&self) -> bool {
         let view = self.store.view();
-        !self.is_needed(&view) || self.may_leave(&view)
+        !self.is_needed(&view) || self.may_leave(&view, self.node)
     }
 
     /// The node leaves the store, and joins it again at its next start.
     async fn hand_over(&self) {
         let view = self.store.view();
-        if !self.is_needed(&view) || !self.may_leave(&view) {
+        if !self.is_needed(&view) || !self.may_leave(&view, self.node) {
             return;
         }
         // The members complete a change that they have agreed on, so the caller can check its own deadline meanwhile.
@@ -80,6 +112,7 @@ impl Service for Leaderless {
     }
 
     async fn remove_member(&self, node: NodeId) -> Result<(), BoxError> {
+        self.check_removal(node).await?;
         match self.store.remove_node(node).await {
             Ok(_) | Err(ProcedureError::UnknownNode { .. }) => Ok(()),
             Err(error) => Err(error.into()),
