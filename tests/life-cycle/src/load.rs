@@ -1,6 +1,7 @@
 //! Calls each workload through all nodes and clients, and records the answers that break a property.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -132,8 +133,8 @@ impl Load {
         state.entrances.push(Arc::clone(&entrance));
         for access in &entrance.accesses {
             for key in keys(access.workload) {
-                if !state.models.contains_key(&key) {
-                    state.models.insert(key, Model::new(access.workload));
+                if let Entry::Vacant(vacant) = state.models.entry(key) {
+                    vacant.insert(Model::new(access.workload));
                     state.writers.spawn(self.clone().use_key(key));
                 }
             }
