@@ -16,6 +16,7 @@ mod layer;
 mod limits;
 mod names;
 mod outages;
+mod proofs;
 mod repeats;
 mod scripted;
 mod support;

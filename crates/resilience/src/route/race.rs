@@ -5,7 +5,7 @@
 pub enum Standing {
     /// It ends the call.
     Decisive,
-    /// It ends the call unless an earlier attempt is open, because it may be the server's reaction to a duplicate.
+    /// It ends the call unless an earlier attempt is open or has a `Conflict`, because it may be the server's reaction to a duplicate.
     Final,
     /// It is held while any other attempt is open, because it may be the effect of a later one. It is not retried.
     Conflict,
@@ -25,6 +25,7 @@ pub struct Race<R> {
 #[derive(Debug)]
 struct Held<R> {
     attempt: usize,
+    is_conflict: bool,
     result: R,
 }
 
@@ -52,9 +53,11 @@ impl<R> Race<R> {
     /// If no response ends the call, the result is the response of the earliest attempt that got one, or else the last error.
     pub fn end(&mut self, attempt: usize, standing: Option<Standing>, result: R) -> Option<R> {
         self.open.retain(|open| *open != attempt);
+        let follows_conflict =
+            self.held.as_ref().is_some_and(|held| held.is_conflict && held.attempt < attempt);
         let ends_call = match standing {
             Some(Standing::Decisive) => true,
-            Some(Standing::Final) => !self.has_earlier(attempt),
+            Some(Standing::Final) => !self.has_earlier(attempt) && !follows_conflict,
             Some(Standing::Conflict | Standing::Provisional) | None => false,
         };
         let is_last = self.open.is_empty();
@@ -62,7 +65,7 @@ impl<R> Race<R> {
             return Some(result);
         }
         if standing.is_some() && self.held.as_ref().is_none_or(|held| attempt < held.attempt) {
-            self.held = Some(Held { attempt, result });
+            self.held = Some(Held { attempt, is_conflict: standing == Some(Standing::Conflict), result });
         }
         if is_last { self.held.take().map(|held| held.result) } else { None }
     }

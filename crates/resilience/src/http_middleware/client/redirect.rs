@@ -4,10 +4,10 @@
 //! read. So a request counts as unsent only if neither of two signs of a further request has appeared:
 //!
 //! - [`YieldWatch`]: reqwest's future yields once for each redirect that it follows.
-//! - [`LentBody`]: a middleware has copied the request, or the bytes are gone, as when another task has sent them.
+//! - [`LentBody`]: a middleware has kept or copied the request, or another task has sent the bytes.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock};
 use std::task::{Wake, Waker};
 use std::thread::{self, ThreadId};
 
@@ -15,11 +15,26 @@ use bytes::Bytes;
 
 /// Observes the bytes that one attempt has given to reqwest.
 pub(super) struct LentBody {
-    bytes: Weak<Bytes>,
+    /// The thread that has dropped the bytes.
+    dropper: Arc<OnceLock<ThreadId>>,
     was_cloned: Arc<AtomicBool>,
 }
 
-struct Owner(Arc<Bytes>);
+/// Who has the bytes of a [`LentBody`].
+#[derive(Clone, Copy)]
+pub(super) enum Holder {
+    /// A middleware still has the request. It can read the bytes, and send them in requests of its own.
+    Middleware,
+    /// reqwest has taken the request, which drops its extensions.
+    Reqwest,
+    /// The request has been copied, or its bytes are gone.
+    Unknown,
+}
+
+struct Owner {
+    bytes: Bytes,
+    dropper: Arc<OnceLock<ThreadId>>,
+}
 
 /// A request extension that notices a middleware's copy of the request, which would keep the bytes after a redirect.
 struct CloneWatch(Arc<AtomicBool>);
@@ -39,19 +54,28 @@ impl LentBody {
     pub(super) fn new(extensions: &mut http::Extensions) -> Self {
         let was_cloned = Arc::<AtomicBool>::default();
         extensions.insert(CloneWatch(was_cloned.clone()));
-        Self { bytes: Weak::new(), was_cloned }
+        Self { dropper: Arc::default(), was_cloned }
     }
 
     /// Makes the request's body.
-    pub(super) fn lend(&mut self, bytes: Bytes) -> reqwest::Body {
-        let bytes = Arc::new(bytes);
-        self.bytes = Arc::downgrade(&bytes);
-        Bytes::from_owner(Owner(bytes)).into()
+    pub(super) fn lend(&self, bytes: Bytes) -> reqwest::Body {
+        Bytes::from_owner(Owner { bytes, dropper: self.dropper.clone() }).into()
     }
 
-    /// Whether the original request still has the bytes.
-    pub(super) fn is_kept(&self) -> bool {
-        self.bytes.strong_count() > 0 && !self.was_cloned.load(Ordering::Relaxed)
+    pub(super) fn holder(&self) -> Holder {
+        let has_extension = Arc::strong_count(&self.was_cloned) > 1;
+        if self.dropper.get().is_some() || self.was_cloned.load(Ordering::Relaxed) {
+            Holder::Unknown
+        } else if has_extension {
+            Holder::Middleware
+        } else {
+            Holder::Reqwest
+        }
+    }
+
+    /// Whether another thread has finished the request, so that [`YieldWatch`] has seen none of it.
+    pub(super) fn was_dropped_elsewhere(&self) -> bool {
+        self.dropper.get().is_some_and(|dropper| *dropper != thread::current().id())
     }
 }
 
@@ -82,7 +106,13 @@ impl Wake for YieldWatch {
 
 impl AsRef<[u8]> for Owner {
     fn as_ref(&self) -> &[u8] {
-        &self.0
+        &self.bytes
+    }
+}
+
+impl Drop for Owner {
+    fn drop(&mut self) {
+        self.dropper.get_or_init(|| thread::current().id());
     }
 }
 

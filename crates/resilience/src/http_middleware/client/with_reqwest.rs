@@ -16,7 +16,7 @@ use tower_service::Service;
 
 use super::body::Replay;
 use super::error::Summary;
-use super::redirect::{LentBody, YieldWatch};
+use super::redirect::{Holder, LentBody, YieldWatch};
 use super::{BoxError, BoxFuture, ClientError, ClientService, REPLAY_LIMIT, ReplayBody, proof};
 
 /// Lets a reqwest client take `http` requests.
@@ -72,7 +72,7 @@ where
 {
     fn start(&mut self, request: Request<ReplayBody>) -> Result<Sending, BoxError> {
         let (mut head, body) = request.into_parts();
-        let mut lent = LentBody::new(&mut head.extensions);
+        let lent = LentBody::new(&mut head.extensions);
         let mut request = self.convert(head)?;
         let bytes_max = if request.timeout().is_some() { self.timed_bytes_max } else { self.bytes_max };
         // reqwest repeats a request after 307, 308 or a refused HTTP/2 stream only if it has the bytes.
@@ -99,10 +99,10 @@ async fn await_lent(
     let mut response = pin!(unconstrained(response));
     let mut has_yielded = false;
     let mut has_waited = false;
-    let mut is_first_request = true;
+    let mut holder = Holder::Unknown;
     let result = poll_fn(|cx| {
         // The poll that fails may drop the bytes itself, so the check comes before it.
-        is_first_request = !has_waited || lent.is_kept() && !has_yielded;
+        holder = lent.holder();
         let watch = YieldWatch::new(cx.waker());
         let polled = response.as_mut().poll(&mut Context::from_waker(&watch.waker()));
         has_yielded |= polled.is_pending() && watch.has_woken_itself();
@@ -114,8 +114,18 @@ async fn await_lent(
         Ok(response) => return Ok(to_http(response)),
         Err(error) => error,
     };
-    let is_refused_at_once = !has_waited && proof::is_invalid_request(&*error);
-    if is_refused_at_once || is_first_request && proof::is_unsent(&*error) {
+    let is_unsent = match holder {
+        _ if lent.was_dropped_elsewhere() => false,
+        _ if !has_waited => proof::is_invalid_request(&*error) || proof::is_unsent(&*error),
+        Holder::Middleware => proof::declares_not_sent(&*error) == Some(true),
+        Holder::Reqwest => {
+            // Any other error may come from what a middleware did after the response.
+            let is_from_reqwest = proof::causes(&*error).any(|cause| cause.is::<reqwest::Error>());
+            is_from_reqwest && !has_yielded && proof::is_unsent(&*error)
+        }
+        Holder::Unknown => false,
+    };
+    if is_unsent {
         body.mark_unsent();
     }
     Err(error)
