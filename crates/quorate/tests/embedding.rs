@@ -203,15 +203,17 @@ async fn the_members_share_a_rate_limit() {
     let again = tokio::spawn(async move { node.rate_limiter("api", quota).await }).await.unwrap();
     assert!(again.unwrap().check("alice").await.is_err());
 
-    // The limiters stop with their node, and the others fall back to their shares of its keys.
+    // The limiters stop with their node, which hands its buckets to the others.
     let key = (0_u64..).find(|key| limiters[0].owner(key) == cluster.node(2).node_id()).unwrap();
+    limiters[0].check(&key).await.unwrap();
     cluster.stop(2).await;
     assert!(limiters[2].limiters().health().is_err_and(|why| why.is_stopped()));
     let mut admitted = 0;
     for _ in 0..10 {
         admitted += u32::from(limiters[0].check(&key).await.is_ok());
     }
-    assert_eq!(admitted, 2);
+    assert_eq!(admitted, 5);
+    tokio::time::sleep(SECOND).await;
     assert_eq!(limiters[0].limiters().status().problems.len(), 1);
     cluster.shutdown().await;
 }

@@ -1,7 +1,8 @@
 //! One rate limit across all instances of a service, without a central store (feature `distributed`).
 //!
 //! Each key has an owner on a hash ring of the members. The other nodes lease permits from it in batches, so most checks
-//! are local. If the owner is silent, a node falls back to its own share of the quota.
+//! are local. The keys of a stopped or silent owner go to the next node on the ring. A key's bucket moves with it, so a
+//! deploy or a change of members renews no quota.
 //!
 //! Start one [`Limiters`] in each process, and get a [`DistributedLimiter`] from it for each quota. With the `quorate`
 //! crate, `Cluster::rate_limiter` does both. The [manual](crate::manual::distributed) states the worst excess.
@@ -34,7 +35,10 @@ mod error;
 mod lease;
 mod limiter;
 mod limiters;
+mod link;
 mod members;
+mod owner;
+mod peers;
 mod registry;
 mod state;
 mod status;
@@ -56,5 +60,5 @@ pub use self::limiters::Limiters;
 pub(crate) use self::state::Check;
 pub use self::status::{Cause, Event, Problem, Status};
 
-/// The protocol on which the nodes lease permits.
+/// The protocol on which the nodes lease permits and move buckets.
 pub const PROTOCOL: ProtocolId = ProtocolId::new(0x0070);

@@ -2,10 +2,14 @@
 #![allow(clippy::unwrap_used, reason = "a test helper panics as its test would")]
 
 mod accuracy;
+mod deployment;
 mod failures;
 mod full_table;
 #[cfg(feature = "http")]
 mod layer;
+mod oracle;
+mod planned_changes;
+mod release_0_1_4;
 mod setup;
 
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -61,6 +65,12 @@ impl Fleet {
             fleet.links.push(link);
         }
         fleet
+    }
+
+    async fn ready(&self) {
+        for limiter in &self.limiters {
+            limiter.limiters().ready().await;
+        }
     }
 
     /// The index of the node that owns `KEY`.

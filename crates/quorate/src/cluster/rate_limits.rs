@@ -19,8 +19,9 @@ impl Cluster {
     /// [`members`](Self::members), and follow a change within a second. Until this node has joined, it counts as the only member, so
     /// serve requests only once it is [`ready`](Self::ready). A repeated call returns the same limiter.
     ///
-    /// A limiter stores nothing and is not a service, so it does not affect the node's health. After the node has stopped, it admits
-    /// this node's share of the quota. [`DistributedLimiter`] states the worst excess.
+    /// A limiter stores nothing and is not a service, so it does not affect the node's health. A stopping node hands its buckets to the
+    /// other members and fetches them when it starts again, so a rolling deploy renews no quota. After the node has stopped, the limiter
+    /// admits this node's share of the quota. [`DistributedLimiter`] states the worst excess.
     ///
     /// ```
     /// use quorate::Cluster;
@@ -48,8 +49,8 @@ impl Cluster {
         Ok(self.limiters().await?.limiter(name, config)?)
     }
 
-    /// Gives the limiters, if there are any, the current members. Without this, a node that has just become ready would count as the
-    /// only member until the next poll, and admit a whole burst of its own.
+    /// Gives the limiters, if there are any, the current members, and waits until they have their buckets. Without this, a node that
+    /// has just become ready would count as the only member until the next poll, and admit a whole burst of its own.
     pub(super) async fn update_rate_limit_members(&self) {
         let Some(limiters) = self.handles.lock().rate_limits.as_ref().map(|running| running.limiters.clone())
         else {
@@ -57,6 +58,7 @@ impl Cluster {
         };
         let Some(group) = self.handles.lock().first_group.clone() else { return };
         update_members(&limiters, &*group).await;
+        limiters.ready().await;
     }
 
     /// Starts the node's limiters on the first call.
@@ -84,7 +86,7 @@ pub(super) struct RateLimits {
 }
 
 impl RateLimits {
-    /// Waits until the limiters have released the transport.
+    /// Waits until the limiters have handed their buckets over and released the transport, which must still be open.
     pub(super) async fn shutdown(&self) {
         self.task.shutdown().await;
     }

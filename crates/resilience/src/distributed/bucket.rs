@@ -1,29 +1,80 @@
-//! A token bucket (GCRA) that can also grant permits before they are due.
+//! The token buckets (GCRA) from which a node grants permits.
 
 use std::time::Duration;
 
 use quorate_core::Time;
 
-use super::config::LEASE_TIME;
+use super::table::Table;
+use super::wire::hand_over::{Page, USAGES_MAX, Usage};
 use super::wire::{Ask, Grant};
 use crate::Quota;
+
+/// The buckets of the keys that a node serves, and copies of those that it has served or may serve.
+pub(super) struct Buckets {
+    scale: Scale,
+    table: Table<Bucket>,
+}
+
+impl Buckets {
+    pub(super) fn new(quota: Quota, capacity: usize) -> Self {
+        Self { scale: Scale(quota), table: Table::new(capacity) }
+    }
+
+    /// A full table evicts the buckets of keys that another node serves.
+    pub(super) fn grant(&mut self, now: Time, ask: Ask, is_served: impl Fn(u64) -> bool) -> Grant {
+        let scale = self.scale;
+        if !self.table.has_room_for(ask.key) {
+            self.table.sweep(|key, _| !is_served(key));
+        }
+        match self.table.find_or_add(ask.key, |bucket| bucket.is_full(scale, now)) {
+            Some(bucket) => bucket.grant(scale, now, ask),
+            None => Grant::TABLE_FULL,
+        }
+    }
+
+    /// Copies the buckets that are in use, beginning at the key `first`. It examines a bounded number.
+    pub(super) fn page(&self, now: Time, first: u64) -> Page {
+        let mut entries = self.table.entries_from(first);
+        let mut usages = Vec::new();
+        for (key, bucket) in entries.by_ref().take(USAGES_MAX) {
+            let used = bucket.used(self.scale, now);
+            if used > 0 {
+                usages.push(Usage { key, refill: self.scale.duration_of(used) });
+            }
+        }
+        Page { usages, next: entries.next().map(|(key, _)| key) }
+    }
+
+    /// Takes the copy of a bucket from a node with the quota `theirs`. It keeps the number of used permits.
+    ///
+    /// The emptier bucket wins, so a copy that is repeated or late charges nothing twice.
+    pub(super) fn merge(&mut self, now: Time, theirs: Quota, usage: Usage) {
+        let scale = self.scale;
+        let their_ticks = usage.refill.as_nanos() * u128::from(theirs.permits());
+        let used = their_ticks.saturating_mul(scale.interval()) / Scale(theirs).interval();
+        let full_at = scale.ticks_at(now) + used.min(scale.burst());
+        if let Some(bucket) = self.table.find_or_adopt(usage.key, |bucket| bucket.is_full(scale, now)) {
+            bucket.full_at = bucket.full_at.max(full_at);
+        }
+    }
+}
 
 /// Converts time to ticks of `1 / permits` nanoseconds, in which the interval between two permits is a whole number.
 #[derive(Clone, Copy)]
 pub(super) struct Scale(pub(super) Quota);
 
 impl Scale {
-    pub(super) fn ticks_at(self, time: Time) -> u128 {
+    fn ticks_at(self, time: Time) -> u128 {
         u128::from(time.as_nanos()) * u128::from(self.0.permits())
     }
 
     /// The ticks between two permits.
-    pub(super) fn interval(self) -> u128 {
+    fn interval(self) -> u128 {
         self.0.per().as_nanos()
     }
 
     /// Rounds up.
-    pub(super) fn duration_of(self, ticks: u128) -> Duration {
+    fn duration_of(self, ticks: u128) -> Duration {
         let nanos = ticks.div_ceil(self.0.permits().into());
         Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
     }
@@ -41,46 +92,39 @@ pub(super) struct Bucket {
 
 impl Bucket {
     pub(super) fn is_full(&self, scale: Scale, now: Time) -> bool {
-        self.full_at <= scale.ticks_at(now)
-    }
-
-    /// Grants what is available now, and reserves the rest of the batch.
-    ///
-    /// Nothing is reserved for the checks that wait. They are rejected, and their client may retry on another node.
-    pub(super) fn grant(&mut self, scale: Scale, now: Time, ask: Ask) -> Grant {
-        let interval = scale.interval();
-        let now_ticks = scale.ticks_at(now);
-        let permits_within = |limit: u128, used: u128| {
-            u32::try_from(limit.saturating_sub(used) / interval).unwrap_or(u32::MAX)
-        };
-        let mut used = self.full_at.saturating_sub(now_ticks);
-
-        let available = permits_within(scale.burst(), used);
-        let wanted = ask.waiting.saturating_add(ask.batch);
-        let ready = wanted.min(available);
-        used += interval * u128::from(ready);
-        let wait = scale.duration_of((used + interval).saturating_sub(scale.burst()));
-
-        // With default batches, all members together hold at most the permits of 1.5 lease times.
-        let horizon = scale.ticks_at(Time::ZERO + 2 * LEASE_TIME);
-        let reserved = (wanted - ready).min(ask.batch).min(permits_within(scale.burst() + horizon, used));
-        used += interval * u128::from(reserved);
-
-        self.full_at = now_ticks + used;
-        Grant { ready, reserved, wait, remaining: available - ready }
+        self.used(scale, now) == 0
     }
 
     /// Takes a permit from one member's share of the quota, whose burst is at least 1. Returns the permits that remain, or
     /// the time until the next.
     pub(super) fn take_share(&mut self, scale: Scale, now: Time, members: u32) -> Result<u32, Duration> {
-        let now_ticks = scale.ticks_at(now);
         let cost = scale.interval() * u128::from(members);
         let burst = scale.burst().max(cost);
-        let used = self.full_at.saturating_sub(now_ticks) + cost;
+        let used = self.used(scale, now) + cost;
         if used > burst {
             return Err(scale.duration_of(used - burst));
         }
-        self.full_at = now_ticks + used;
+        self.full_at = scale.ticks_at(now) + used;
         Ok(u32::try_from((burst - used) / cost).unwrap_or(u32::MAX))
+    }
+
+    /// Serves the checks that wait, and then the batch.
+    ///
+    /// A batch never takes the last half of the burst, because its permits may stay unused while another node has checks.
+    fn grant(&mut self, scale: Scale, now: Time, ask: Ask) -> Grant {
+        let interval = scale.interval();
+        let mut used = self.used(scale, now);
+        let available = u32::try_from(scale.burst().saturating_sub(used) / interval).unwrap_or(u32::MAX);
+        let for_waiting = ask.waiting.min(available);
+        let spare = (available - for_waiting).saturating_sub(scale.0.burst().div_ceil(2));
+        let ready = for_waiting + ask.batch.min(spare);
+        used += interval * u128::from(ready);
+        self.full_at = scale.ticks_at(now) + used;
+        let wait = scale.duration_of((used + interval).saturating_sub(scale.burst()));
+        Grant { ready, reserved: 0, wait, remaining: available - ready }
+    }
+
+    fn used(&self, scale: Scale, now: Time) -> u128 {
+        self.full_at.saturating_sub(scale.ticks_at(now))
     }
 }

@@ -21,7 +21,7 @@ use crate::{ConfigError, Quota};
 #[cfg_attr(feature = "serde", derive(serde::Deserialize), serde(deny_unknown_fields))]
 #[non_exhaustive]
 pub struct Config {
-    /// Each key's quota, for all nodes together. It must be the same on all nodes.
+    /// Each key's quota, for all nodes together. While the nodes have different quotas, that of a key's owner applies.
     pub quota: Quota,
     /// How long a check waits for its key's owner before it uses this node's share: 1 ms to 10 s. Default: 100 ms.
     ///
@@ -41,10 +41,10 @@ pub struct Config {
     /// The most permits that this node leases in advance for one key: 0 to 2^24.
     ///
     /// Larger batches need fewer messages, and let more permits be used later than the owner granted them. With 0, a node
-    /// holds no permits, and each admitted check asks the owner.
+    /// holds no permits, and each admitted check asks the owner. A batch never takes the last half of the burst.
     ///
     /// The default, `None`, follows a member's share of the quota. It is 64 permits or the share of 100 ms, whichever is
-    /// more, but at most the share of 2 s.
+    /// more, but at most the share of 2 s. Any setting is capped at half the burst.
     #[cfg_attr(feature = "serde", serde(default))]
     pub batch_max: Option<u32>,
 }
@@ -57,14 +57,19 @@ impl Config {
 
     /// The largest batch in a cluster of this many members.
     pub(super) fn batch_max_for(&self, members: u32) -> u32 {
+        let half_burst = self.quota.burst() / 2;
         if let Some(batch_max) = self.batch_max {
-            return batch_max;
+            return batch_max.min(half_burst);
         }
         let share_of = |time: Duration| {
             let permits = u128::from(self.quota.permits()) * time.as_nanos() / self.quota.per().as_nanos();
             u32::try_from(permits / u128::from(members)).unwrap_or(u32::MAX)
         };
-        share_of(BUSY_BATCH_TIME).max(EFFICIENT_BATCH).min(share_of(LEASE_TIME)).min(BATCH_MAX)
+        share_of(BUSY_BATCH_TIME)
+            .max(EFFICIENT_BATCH)
+            .min(share_of(LEASE_TIME))
+            .min(BATCH_MAX)
+            .min(half_burst)
     }
 }
 
@@ -99,6 +104,12 @@ pub(super) const LEASE_TIME: Duration = Duration::from_secs(2);
 /// How long a node waits before it asks again after a failed request or a full table. An owner also counts as slow for this
 /// long after a missed deadline.
 pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a removed member still serves its keys. Each node that gets the new list in this time has their buckets first.
+pub(super) const REMOVAL_TIME: Duration = Duration::from_secs(1);
+/// How long a node waits for a page of buckets, unless its deadline is longer. The first page may need a new connection.
+pub(super) const PAGE_TIME: Duration = Duration::from_secs(1);
+/// The longest that a stop waits for its hand-over.
+pub(super) const HAND_OVER_TIME: Duration = Duration::from_secs(5);
 /// A batch for which a request and its response are one message in 32 checks.
 const EFFICIENT_BATCH: u32 = 64;
 /// At a high rate, a batch must outlast a round trip.

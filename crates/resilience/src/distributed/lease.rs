@@ -32,8 +32,6 @@ pub(super) struct Terms {
 pub(super) struct Lease {
     /// Permits that can be used now.
     ready: u32,
-    /// Permits that become usable one after the other, oldest first.
-    reservations: VecDeque<Reservation>,
     /// The owner has no permit before this time.
     exhausted_until: Time,
     /// Whether the reason for `exhausted_until` is the owner's full table, and not the key's quota.
@@ -49,12 +47,6 @@ pub(super) struct Lease {
     pub(super) is_requested: bool,
 }
 
-struct Reservation {
-    permits: u32,
-    /// When the next of them is due, in ticks.
-    next_at: u128,
-}
-
 impl Lease {
     /// Whether forgetting the key would change no decision.
     pub(super) fn is_unused(&self, terms: Terms, now: Time) -> bool {
@@ -64,7 +56,6 @@ impl Lease {
     pub(super) fn count_check(&mut self, now: Time) {
         if self.is_idle(now) {
             self.ready = 0;
-            self.reservations.clear();
             self.checks = 0;
         }
         self.checks = self.checks.saturating_add(1);
@@ -72,22 +63,10 @@ impl Lease {
     }
 
     /// Decides a check from what the owner has said. `None` means that the owner must be asked.
-    pub(super) fn decide(&mut self, terms: Terms, now: Time) -> Option<Decision> {
+    pub(super) fn decide(&mut self, now: Time) -> Option<Decision> {
         if self.ready > 0 {
             self.ready -= 1;
             return Some(Ok(Admitted { remaining: self.ready.saturating_add(self.remaining_at_owner) }));
-        }
-        if let Some(reservation) = self.reservations.front_mut() {
-            let now_ticks = terms.scale.ticks_at(now);
-            if reservation.next_at > now_ticks {
-                return Some(Err(limited(terms.scale.duration_of(reservation.next_at - now_ticks))));
-            }
-            reservation.next_at += terms.scale.interval();
-            reservation.permits -= 1;
-            if reservation.permits == 0 {
-                self.reservations.pop_front();
-            }
-            return Some(Ok(Admitted { remaining: 0 }));
         }
         if now < self.exhausted_until {
             if self.is_owner_full {
@@ -109,22 +88,18 @@ impl Lease {
     /// A batch grows with the checks that this node has seen, so that a key with few checks leaves no permits stranded.
     pub(super) fn next_batch(&self, terms: Terms, now: Time) -> u32 {
         let batch = (self.checks / CHECKS_PER_PERMIT).min(terms.batch_max);
-        let held = self.ready.saturating_add(self.reserved());
-        if held <= batch / 2 && now >= self.exhausted_until { batch } else { 0 }
+        if self.ready <= batch / 2 && now >= self.exhausted_until { batch } else { 0 }
     }
 
     /// Takes the answer to `ask`.
-    pub(super) fn add(&mut self, terms: Terms, now: Time, ask: Ask, grant: Grant) {
+    pub(super) fn add(&mut self, now: Time, ask: Ask, grant: Grant) {
         self.ready = self.ready.saturating_add(grant.ready);
         self.remaining_at_owner = grant.remaining;
         self.is_owner_full = grant == Grant::TABLE_FULL;
         if self.is_owner_full {
             self.exhausted_until = now + RETRY_INTERVAL;
-        } else if grant.reserved > 0 {
-            // Counted from the arrival, so no permit is used early and the clocks need not agree.
-            let next_at = terms.scale.ticks_at(now + grant.wait);
-            self.reservations.push_back(Reservation { permits: grant.reserved, next_at });
-        } else if grant.ready < ask.waiting.saturating_add(ask.batch) {
+        } else if grant.ready < ask.waiting {
+            // Counted from the arrival, so the clocks need not agree.
             self.exhausted_until = now + grant.wait;
         }
     }
@@ -149,7 +124,7 @@ impl Lease {
     pub(super) fn serve_waiters(&mut self, terms: Terms, now: Time) {
         self.count_waiters();
         while !self.waiters.is_empty() {
-            let Some(decision) = self.decide(terms, now) else { break };
+            let Some(decision) = self.decide(now) else { break };
             if let Some(waiter) = self.waiters.pop_front() {
                 // If the check has just been cancelled, its permit is lost.
                 let _ = waiter.send(decision);
@@ -157,16 +132,12 @@ impl Lease {
         }
         // The permits of cancelled checks must not raise what a node can hold.
         let held_max = terms.batch_max + terms.batch_max / 2;
-        self.ready = self.ready.min(held_max.saturating_sub(self.reserved()));
+        self.ready = self.ready.min(held_max);
     }
 
     /// Makes the waiting checks use this node's share.
     pub(super) fn release_waiters(&mut self) {
         self.waiters = VecDeque::new();
-    }
-
-    fn reserved(&self) -> u32 {
-        self.reservations.iter().map(|reservation| reservation.permits).fold(0, u32::saturating_add)
     }
 
     fn is_idle(&self, now: Time) -> bool {

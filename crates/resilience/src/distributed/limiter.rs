@@ -4,10 +4,12 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use quorate_core::{NodeId, Time};
+use tokio::sync::futures::Notified;
+use tokio::sync::{Notify, mpsc};
 
 use super::lease::Decision;
 use super::members::Members;
-use super::state::{Check, State, Waiter};
+use super::state::{Check, Job, State, Waiter};
 use super::{Config, Limiters};
 use crate::{Clock, LimiterKey, Quota, Rejected, TokioClock};
 
@@ -23,11 +25,12 @@ use crate::{Clock, LimiterKey, Quota, Rejected, TokioClock};
 ///
 /// | Condition | Admitted |
 /// |---|---|
-/// | The owner answers | `burst + rate * t + held` |
-/// | The owner is silent or cut off | `2 * (burst + rate * t) + held`, with a burst of at least the number of members |
-/// | The nodes have two lists of members | `2 * (burst + rate * t) + held` |
+/// | The owner answers, also through deploys and changes of members | `burst + rate * t + held` |
+/// | The owner crashes | one more `burst` |
+/// | A partition, or different lists of members | `burst + rate * t` for each node that serves the key, plus `held` |
 ///
-/// A new or restarted owner begins with a full burst. The [manual](crate::manual::distributed) has the details.
+/// While the owner answers, no check is rejected if the key stays within its rate and half its burst. A move of the key and a
+/// missed deadline can each admit a little more; the [manual](crate::manual::distributed) has the details.
 #[doc(alias("global rate limit", "shared rate limit", "cluster-wide rate limit", "Redis"))]
 #[derive(Clone)]
 pub struct DistributedLimiter {
@@ -78,9 +81,9 @@ impl DistributedLimiter {
         self.limiter.lock().batch_max()
     }
 
-    /// Returns the member that owns `key`, as far as this node knows.
+    /// Returns the member that owns `key`, as far as this node knows. While that member is down, the next one serves the key.
     pub fn owner<K: LimiterKey + ?Sized>(&self, key: &K) -> NodeId {
-        self.limiter.lock().owner(key.hash(self.seed()))
+        self.limiter.lock().owner.peers.members().owner(key.hash(self.seed()))
     }
 
     /// Returns the handle that this limiter runs on, for its status and events.
@@ -100,12 +103,7 @@ impl DistributedLimiter {
     }
 
     pub(crate) fn begin(&self, key: u64) -> Check {
-        // The time is read under the lock, so that the state never sees it go back.
-        let checked = self.limiter.lock().check(self.limiter.now(), key);
-        if let Some(owner) = checked.call {
-            self.limiters.call(&self.limiter, owner);
-        }
-        checked.check
+        self.limiter.with_state(|state, now| state.check(now, key))
     }
 
     pub(crate) async fn finish(&self, waiter: Waiter) -> Decision {
@@ -136,12 +134,72 @@ pub(super) struct Limiter {
     pub(super) config: Config,
     clock: TokioClock,
     state: Mutex<State>,
+    changes: Notify,
+    /// Holds at most two calls for each limiter and peer.
+    calls: mpsc::UnboundedSender<Call>,
+}
+
+/// A limiter's job for the task.
+pub(super) struct Call {
+    pub(super) limiter: Arc<Limiter>,
+    pub(super) job: Job,
 }
 
 impl Limiter {
-    pub(super) fn new(name: &str, id: u64, config: Config, members: Arc<Members>) -> Self {
+    /// Creates a limiter, which begins to fetch its buckets.
+    pub(super) fn start(
+        name: &str,
+        id: u64,
+        config: Config,
+        members: Arc<Members>,
+        calls: mpsc::UnboundedSender<Call>,
+    ) -> Arc<Self> {
         let state = Mutex::new(State::new(config.clone(), members));
-        Self { name: name.to_owned(), id, config, clock: TokioClock::new(), state }
+        let clock = TokioClock::new();
+        let limiter =
+            Arc::new(Self { name: name.to_owned(), id, config, clock, state, changes: Notify::new(), calls });
+        limiter.change(|_, _| ());
+        limiter
+    }
+
+    /// Runs `work` on the state, and starts the jobs that result.
+    pub(super) fn with_state<T>(self: &Arc<Self>, work: impl FnOnce(&mut State, Time) -> T) -> T {
+        let mut state = self.lock();
+        // The time is read under the lock, so that the state never sees it go back.
+        let result = work(&mut state, self.now());
+        let jobs = state.take_jobs();
+        drop(state);
+        for job in jobs {
+            // It fails only if the task has ended, which releases all waiting checks.
+            let _ = self.calls.send(Call { limiter: Arc::clone(self), job });
+        }
+        result
+    }
+
+    /// Like [`with_state`](Self::with_state), for `work` that may change the peers or this node's phase.
+    pub(super) fn change<T>(self: &Arc<Self>, work: impl FnOnce(&mut State, Time) -> T) -> T {
+        let result = self.with_state(|state, now| {
+            let result = work(state, now);
+            state.reroute(now);
+            result
+        });
+        self.changes.notify_waiters();
+        result
+    }
+
+    /// Completes at the first [`change`](Self::change) after this call.
+    pub(super) fn changed(&self) -> Notified<'_> {
+        self.changes.notified()
+    }
+
+    pub(super) async fn wait_until(&self, condition: impl Fn(&State) -> bool) {
+        loop {
+            let changed = self.changed();
+            if condition(&self.lock()) {
+                return;
+            }
+            changed.await;
+        }
     }
 
     pub(super) fn now(&self) -> Time {

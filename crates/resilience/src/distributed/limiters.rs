@@ -10,16 +10,19 @@ use quorate_driver::handle::{Events, Handle, Observer, Publisher, Stop, Task, Un
 use quorate_transport::Transport;
 use tokio::sync::mpsc;
 
-use super::limiter::Limiter;
 use super::members::Members;
 use super::registry::Registry;
-use super::task::{Call, Worker};
+use super::state::State;
+use super::task::Worker;
 use super::{Config, DistributedLimiter, Event, StartError, Status};
 
 /// One node's distributed rate limiters, which share a transport and a list of members.
 ///
 /// The [module documentation](super#example) has an example. Clones are cheap. It runs until it is shut down, its transport
 /// shuts down, or it and all its limiters are dropped. The limiters then use this node's share of their quotas.
+///
+/// A shutdown first hands the buckets over to the other members, which takes a few round trips and at most 5 s. Await
+/// [`shutdown`](Handle::shutdown) before you shut the transport down, or this node's keys get a new burst.
 ///
 /// It is healthy while it runs, because its limiters decide also without their owners. [`Status::problems`] says where they
 /// do. Each change of that list is also an [`Event`], and is logged through `tracing`.
@@ -29,16 +32,15 @@ pub struct Limiters(Arc<Inner>);
 
 struct Inner {
     registry: Arc<Registry>,
-    /// Holds at most one call for each limiter and owner.
-    calls: mpsc::UnboundedSender<Call>,
     observer: Observer<Status, Event>,
     task: Task,
 }
 
 impl Limiters {
-    /// Starts to answer the other nodes on `transport`. It sends nothing until a limiter has checks.
+    /// Starts to answer the other nodes on `transport`. It sends nothing until it has a limiter.
     ///
     /// All nodes need the same `members`, and the transport must be able to reach them. This node always counts as a member.
+    /// A node that does not know the members yet passes an empty list, and grants the others nothing until it has one.
     ///
     /// # Errors
     ///
@@ -58,11 +60,11 @@ impl Limiters {
         let members = Members::new(transport.local().node, nodes)?;
         let publisher = Publisher::new(Status { members: members.to_vec(), problems: Vec::new() });
         let observer = publisher.observer();
-        let registry = Arc::new(Registry::new(members, publisher));
         let (calls, queued_calls) = mpsc::unbounded_channel();
+        let registry = Arc::new(Registry::new(members, publisher, calls));
         let worker = Worker::register(transport, Arc::clone(&registry), queued_calls)?;
         let task = Task::spawn(|shutdown| worker.run(shutdown));
-        Ok(Self(Arc::new(Inner { registry, calls, observer, task })))
+        Ok(Self(Arc::new(Inner { registry, observer, task })))
     }
 
     /// Returns the limiter of this name, and creates it on the first call. `config` can be a [`Quota`](crate::Quota).
@@ -84,7 +86,8 @@ impl Limiters {
 
     /// Replaces the list of members. Call it on each node when the list changes; an unchanged list costs little.
     ///
-    /// Only the keys of added and removed members change their owner. This node always counts as a member.
+    /// Only the keys of added and removed members change their owner, and their buckets move with them. A removed member
+    /// serves for one more second, so give all nodes the list within that time. This node always counts as a member.
     ///
     /// # Errors
     ///
@@ -96,9 +99,15 @@ impl Limiters {
         self.0.registry.set_members(members.into_iter().map(Into::into).collect())
     }
 
-    pub(super) fn call(&self, limiter: &Arc<Limiter>, owner: NodeId) {
-        // It fails only if the task has ended, which releases all waiting checks.
-        let _ = self.0.calls.send(Call { limiter: Arc::clone(limiter), owner });
+    /// Waits until each limiter has fetched its buckets from the members that answer, and they know that it serves.
+    ///
+    /// Await it after creating the limiters and before serving requests. An earlier check that reaches its deadline uses this
+    /// node's share. It takes two round trips for each 2,048 keys of a member, and a second more if a member is silent. It
+    /// also returns after a stop, and is cancel safe.
+    pub async fn ready(&self) {
+        for limiter in self.0.registry.limiters() {
+            limiter.wait_until(State::is_settled).await;
+        }
     }
 }
 

@@ -10,15 +10,17 @@ pub(super) struct Members {
     nodes: BTreeSet<NodeId>,
     ring: Ring,
     digest: u64,
+    is_listed: bool,
 }
 
 impl Members {
     /// The local node always counts as a member, so each key has an owner.
     pub(super) fn new(local: NodeId, mut nodes: BTreeSet<NodeId>) -> Result<Self, InvalidConfig> {
+        let is_listed = !nodes.is_empty();
         nodes.insert(local);
         InvalidConfig::require(nodes.len() <= MEMBERS_MAX, "members", nodes.len(), "at most 4,096 nodes")?;
         let ring = Ring::new(nodes.iter().copied()).expect("the nodes are distinct and few enough");
-        Ok(Self { local, nodes, digest: ring.digest(), ring })
+        Ok(Self { local, nodes, digest: ring.digest(), ring, is_listed })
     }
 
     pub(super) fn local(&self) -> NodeId {
@@ -27,6 +29,19 @@ impl Members {
 
     pub(super) fn nodes(&self) -> &BTreeSet<NodeId> {
         &self.nodes
+    }
+
+    /// Whether the list named any node. That of a node which has yet to join does not.
+    pub(super) fn is_listed(&self) -> bool {
+        self.is_listed
+    }
+
+    pub(super) fn contains(&self, node: NodeId) -> bool {
+        self.nodes.contains(&node)
+    }
+
+    pub(super) fn others(&self) -> impl Iterator<Item = NodeId> {
+        self.nodes.iter().copied().filter(|node| *node != self.local)
     }
 
     pub(super) fn to_vec(&self) -> Vec<NodeId> {
@@ -39,6 +54,16 @@ impl Members {
 
     pub(super) fn owner(&self, key: u64) -> NodeId {
         self.ring.owner_of(KeyHash::new(key)).expect("the local node is on the ring")
+    }
+
+    /// The members in the order of the ring, beginning with the owner of `key`.
+    pub(super) fn walk(&self, key: u64) -> impl Iterator<Item = NodeId> {
+        self.ring.walk(KeyHash::new(key))
+    }
+
+    /// Whether `first` would serve `key` before `second`.
+    pub(super) fn precedes(&self, key: u64, first: NodeId, second: NodeId) -> bool {
+        self.walk(key).find(|node| *node == first || *node == second) == Some(first)
     }
 
     /// Equal on two nodes if they have the same members.

@@ -5,11 +5,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use quorate_core::{Checkable, InvalidConfig, NodeId};
 use quorate_driver::handle::Publisher;
+use tokio::sync::mpsc;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::limiter::Limiter;
+use super::limiter::{Call, Limiter};
 use super::members::Members;
-use super::{Cause, Config, Event, Problem, Status};
+use super::owner::Finding;
+use super::{Config, Event, Problem, Status};
 
 /// Its lock is taken before a limiter's, and never after.
 pub(super) struct Registry(Mutex<Contents>);
@@ -18,18 +20,27 @@ struct Contents {
     members: Arc<Members>,
     /// By the hashes of their names.
     limiters: BTreeMap<u64, Arc<Limiter>>,
+    calls: mpsc::UnboundedSender<Call>,
     /// `None` after the stop, which ends the readers' streams.
     publisher: Option<Publisher<Status, Event>>,
 }
 
 impl Registry {
-    pub(super) fn new(members: Members, publisher: Publisher<Status, Event>) -> Self {
+    pub(super) fn new(
+        members: Members,
+        publisher: Publisher<Status, Event>,
+        calls: mpsc::UnboundedSender<Call>,
+    ) -> Self {
         let members = Arc::new(members);
-        Self(Mutex::new(Contents { members, limiters: BTreeMap::new(), publisher: Some(publisher) }))
+        Self(Mutex::new(Contents { members, limiters: BTreeMap::new(), calls, publisher: Some(publisher) }))
     }
 
     pub(super) fn find(&self, id: u64) -> Option<Arc<Limiter>> {
         self.lock().limiters.get(&id).cloned()
+    }
+
+    pub(super) fn limiters(&self) -> Vec<Arc<Limiter>> {
+        self.lock().limiters.values().cloned().collect()
     }
 
     pub(super) fn find_or_add(&self, name: &str, config: Config) -> Result<Arc<Limiter>, InvalidConfig> {
@@ -41,24 +52,26 @@ impl Registry {
             InvalidConfig::require(is_same, "name", name, "one that no limiter with another config has")?;
             return Ok(Arc::clone(limiter));
         }
-        let limiter = Arc::new(Limiter::new(name, id, config, Arc::clone(&contents.members)));
+        let limiter = Limiter::start(name, id, config, Arc::clone(&contents.members), contents.calls.clone());
         if contents.publisher.is_none() {
-            limiter.lock().stop();
+            limiter.change(|state, _| state.stop());
         }
         contents.limiters.insert(id, Arc::clone(&limiter));
         Ok(limiter)
     }
 
-    pub(super) fn set_members(&self, mut nodes: BTreeSet<NodeId>) -> Result<(), InvalidConfig> {
+    pub(super) fn set_members(&self, nodes: BTreeSet<NodeId>) -> Result<(), InvalidConfig> {
         let mut contents = self.lock();
         let local = contents.members.local();
-        nodes.insert(local);
-        if nodes == *contents.members.nodes() {
+        let has_same_peers =
+            nodes.iter().copied().filter(|node| *node != local).eq(contents.members.others());
+        let is_listed = !nodes.is_empty();
+        if has_same_peers && is_listed == contents.members.is_listed() {
             return Ok(());
         }
         let members = Arc::new(Members::new(local, nodes)?);
         for limiter in contents.limiters.values() {
-            limiter.lock().set_members(Arc::clone(&members));
+            limiter.change(|state, now| state.set_members(now, Arc::clone(&members)));
         }
         if let Some(publisher) = &contents.publisher {
             publisher.update_status(|status| {
@@ -78,7 +91,12 @@ impl Registry {
     }
 
     /// Publishes what a request has found out about an owner, if that is news.
-    pub(super) fn report(&self, limiter: &str, owner: NodeId, cause: Option<Cause>) {
+    pub(super) fn report(&self, limiter: &str, owner: NodeId, finding: Finding) {
+        let cause = match finding {
+            Finding::Nothing => return,
+            Finding::Serves => None,
+            Finding::Problem(cause) => Some(cause),
+        };
         let contents = self.lock();
         let Some(publisher) = &contents.publisher else { return };
         if !contents.members.nodes().contains(&owner) {
@@ -103,8 +121,8 @@ impl Registry {
         let Some(event) = event else { return };
         match &event {
             Event::Began(Problem { cause, .. }) => {
-                let uses_own_share = cause.is_fallback();
-                tracing::warn!(limiter, %owner, %cause, uses_own_share, "a rate limit is not exact");
+                let is_skipped = cause.is_fallback();
+                tracing::warn!(limiter, %owner, %cause, is_skipped, "a rate limit is not exact");
             }
             Event::Ended(_) => tracing::info!(limiter, %owner, "a rate limit's owner works again"),
         }
@@ -115,7 +133,7 @@ impl Registry {
         let mut contents = self.lock();
         contents.publisher = None;
         for limiter in contents.limiters.values() {
-            limiter.lock().stop();
+            limiter.change(|state, _| state.stop());
         }
     }
 

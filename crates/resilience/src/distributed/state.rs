@@ -6,48 +6,53 @@ use std::sync::Arc;
 use quorate_core::{NodeId, Time};
 use tokio::sync::oneshot;
 
-use super::bucket::{Bucket, Scale};
-use super::config::{LEASE_TIME, RETRY_INTERVAL};
+use super::bucket::Scale;
+use super::config::RETRY_INTERVAL;
 use super::lease::{Decision, Lease, Terms, too_many_keys};
 use super::members::Members;
+use super::owner::{Finding, Owner};
+use super::peers::Phase;
 use super::table::Table;
-use super::wire::{ASKS_MAX, Ask, Grant, Request, Response};
+use super::wire::{ASKS_MAX, Ask, Request, Response};
 use super::{Cause, Config};
 
 pub(super) struct State {
+    /// After a change to it, call [`reroute`](Self::reroute).
+    pub(super) owner: Owner,
     config: Config,
-    members: Arc<Members>,
     terms: Terms,
     /// The keys that this node checks.
     leases: Table<Lease>,
-    /// The keys for which this node grants permits.
-    buckets: Table<Bucket>,
-    owners: BTreeMap<NodeId, Owner>,
+    queues: BTreeMap<NodeId, Queue>,
+    /// The keys whose checks wait until this node has started.
+    parked: Vec<u64>,
+    /// The work that the caller must start.
+    jobs: Vec<Job>,
     is_stopped: bool,
 }
 
-/// This node's dealings with another.
+/// A series of requests to one node. There is at most one job of each kind for a node.
+#[derive(Clone, Copy)]
+pub(super) enum Job {
+    /// Send each [`State::next_request`].
+    Lease(NodeId),
+    /// Run each `Peers::next_step`.
+    Exchange(NodeId),
+}
+
+/// The keys for the next requests to one node. It exists while its [`Job::Lease`] runs, or that node counts as slow.
 #[derive(Default)]
-struct Owner {
-    /// The keys for the next request. Each is in `leases`, so that table's capacity bounds them.
-    queue: VecDeque<u64>,
-    /// Whether a request is in flight or about to be sent. There is one at a time.
-    is_called: bool,
-    /// Set while the owner's keys use this node's share: when it may be asked again.
-    retry_at: Option<Time>,
-    /// When a check last reached its deadline although no request had failed.
+struct Queue {
+    /// Each is in `leases`, so that table's capacity bounds them.
+    keys: VecDeque<u64>,
+    has_job: bool,
+    /// The node's count of notices when the request in flight was sent.
+    notices: u64,
+    /// When a check last reached its deadline.
     missed_deadline_at: Option<Time>,
 }
 
-impl Owner {
-    /// Forgets a failure after which no check has needed the owner for a lease time. The owner has probably recovered, and
-    /// the share would reject a burst that is within the quota.
-    fn forget_old_failure(&mut self, now: Time) {
-        if !self.is_called && self.retry_at.is_some_and(|retry_at| now.since(retry_at) > LEASE_TIME) {
-            self.retry_at = None;
-        }
-    }
-
+impl Queue {
     fn is_slow(&self, now: Time) -> bool {
         self.missed_deadline_at.is_some_and(|at| now.since(at) < RETRY_INTERVAL)
     }
@@ -64,22 +69,17 @@ pub(crate) struct Waiter {
     pub(super) decision: oneshot::Receiver<Decision>,
 }
 
-pub(super) struct Checked {
-    pub(super) check: Check,
-    /// An owner that must now be sent each [`State::next_request`].
-    pub(super) call: Option<NodeId>,
-}
-
 impl State {
     pub(super) fn new(config: Config, members: Arc<Members>) -> Self {
         Self {
             terms: terms(&config, &members),
+            owner: Owner::new(&config, members),
             leases: Table::new(config.keys),
-            buckets: Table::new(config.keys),
-            owners: BTreeMap::new(),
+            queues: BTreeMap::new(),
+            parked: Vec::new(),
+            jobs: Vec::new(),
             is_stopped: false,
             config,
-            members,
         }
     }
 
@@ -87,141 +87,158 @@ impl State {
         self.terms.batch_max
     }
 
-    pub(super) fn owner(&self, key: u64) -> NodeId {
-        self.members.owner(key)
+    pub(super) fn is_settled(&self) -> bool {
+        self.is_stopped || self.owner.peers.is_settled()
+    }
+
+    pub(super) fn take_jobs(&mut self) -> Vec<Job> {
+        std::mem::take(&mut self.jobs)
     }
 
     /// Leases stay valid, and a queued key goes to its previous owner once more.
-    pub(super) fn set_members(&mut self, members: Arc<Members>) {
+    pub(super) fn set_members(&mut self, now: Time, members: Arc<Members>) {
         self.terms = terms(&self.config, &members);
-        self.owners.retain(|node, owner| owner.is_called || members.nodes().contains(node));
-        self.members = members;
+        self.queues.retain(|node, queue| queue.has_job || members.contains(*node));
+        self.owner.peers.set_members(now, members);
     }
 
-    pub(super) fn check(&mut self, now: Time, key: u64) -> Checked {
+    pub(super) fn check(&mut self, now: Time, key: u64) -> Check {
         let terms = self.terms;
-        let node = self.members.owner(key);
         // Any permit for an untracked key would be in addition to its quota on the other nodes.
         let Some(lease) = self.leases.find_or_add(key, |lease| lease.is_unused(terms, now)) else {
-            return Checked { check: Check::Decided(Err(too_many_keys())), call: None };
+            return Check::Decided(Err(too_many_keys()));
         };
         lease.count_check(now);
-        let decision = lease.decide(terms, now);
+        let decision = lease.decide(now);
         if self.is_stopped {
-            let decision = decision.unwrap_or_else(|| lease.decide_by_share(terms, now));
-            return Checked { check: Check::Decided(decision), call: None };
+            return Check::Decided(decision.unwrap_or_else(|| lease.decide_by_share(terms, now)));
         }
-        if node == self.members.local() {
-            return Checked { check: Check::Decided(self.check_own_key(now, key, decision)), call: None };
+        let peers = &self.owner.peers;
+        let is_starting = matches!(peers.phase(), Phase::Starting { .. });
+        if !is_starting && peers.route(now, key) == Some(peers.members().local()) {
+            if let Some(decision) = decision {
+                return Check::Decided(decision);
+            }
+            let ask = Ask { key, waiting: 1, batch: 0 };
+            lease.add(now, ask, self.owner.grant(now, ask));
+            return Check::Decided(lease.decide(now).expect("a grant has a permit, or the time of the next"));
         }
 
-        let owner = self.owners.entry(node).or_default();
-        owner.forget_old_failure(now);
         let needs_permits = decision.is_none() || lease.next_batch(terms, now) > 0;
         let check = match decision {
             Some(decision) => Check::Decided(decision),
-            None if owner.retry_at.is_some() => Check::Decided(lease.decide_by_share(terms, now)),
             None => match lease.wait() {
                 Ok(decision) => Check::Waiting(Waiter { key, decision }),
                 Err(rejected) => Check::Decided(Err(rejected)),
             },
         };
-        let may_ask = owner.retry_at.is_none_or(|retry_at| now >= retry_at && !owner.is_called);
-        let mut call = None;
-        if needs_permits && may_ask && !lease.is_requested {
-            lease.is_requested = true;
-            owner.queue.push_back(key);
-            if !owner.is_called {
-                owner.is_called = true;
-                call = Some(node);
-            }
+        if needs_permits && !lease.is_requested {
+            self.request(now, key);
         }
-        Checked { check, call }
+        check
     }
 
     /// Notes that a check of `key` has reached its deadline. Its request can still succeed, if it waited behind another.
     pub(super) fn note_missed_deadline(&mut self, now: Time, key: u64) {
-        let Some(owner) = self.owners.get_mut(&self.members.owner(key)) else { return };
-        if owner.retry_at.is_none() {
-            owner.missed_deadline_at = Some(now);
+        let node = self.owner.peers.route(now, key);
+        if let Some(queue) = node.and_then(|node| self.queues.get_mut(&node)) {
+            queue.missed_deadline_at = Some(now);
         }
     }
 
     /// Decides a check whose owner has not answered in time.
     pub(super) fn check_share(&mut self, now: Time, key: u64) -> Decision {
         let terms = self.terms;
-        match self.leases.find_or_add(key, |lease| lease.is_unused(terms, now)) {
-            Some(lease) => lease.decide_by_share(terms, now),
-            None => Err(too_many_keys()),
+        let lease =
+            self.leases.find_or_add(key, |lease| lease.is_unused(terms, now)).ok_or_else(too_many_keys)?;
+        let mut decision = lease.decide_by_share(terms, now);
+        // The share can take hours to refill, but the owner or the next node will soon answer.
+        if let Err(rejected) = &mut decision {
+            rejected.retry_after = rejected.retry_after.map(|wait| wait.min(RETRY_INTERVAL));
         }
+        decision
     }
 
-    /// The owner leases as the other nodes do. Otherwise their reservations would leave it no permits under overload.
-    fn check_own_key(&mut self, now: Time, key: u64, decision: Option<Decision>) -> Decision {
-        let terms = self.terms;
-        let lease = self.leases.entry(key);
-        let ask = Ask { key, waiting: decision.is_none().into(), batch: lease.next_batch(terms, now) };
-        if ask.waiting > 0 || ask.batch > 0 {
-            lease.add(terms, now, ask, grant(&mut self.buckets, terms.scale, now, ask));
-        }
-        decision.or_else(|| lease.decide(terms, now)).expect("a grant has a permit, or the time of the next")
-    }
-
-    /// Answers another node. It grants also for keys that it does not own, since the other may have newer members.
-    pub(super) fn answer(&mut self, now: Time, request: &Request) -> Response {
-        if request.quota != self.config.quota {
-            return Response::OtherQuota(self.config.quota);
-        }
-        let scale = self.terms.scale;
-        let grants = request.asks.iter().map(|ask| grant(&mut self.buckets, scale, now, *ask)).collect();
-        Response::Granted { members_digest: self.members.digest(), grants }
-    }
-
-    /// The next request to an owner, whose result must be passed to [`complete`](Self::complete). `None` ends the calls.
+    /// The next request to a node, whose result must be passed to [`complete`](Self::complete). `None` ends the job.
     pub(super) fn next_request(&mut self, now: Time, node: NodeId) -> Option<Request> {
-        let owner = self.owners.get_mut(&node)?;
-        if owner.queue.is_empty() {
-            owner.is_called = false;
+        let queue = self.queues.get_mut(&node)?;
+        if queue.keys.is_empty() {
+            queue.has_job = false;
+            if !queue.is_slow(now) {
+                self.queues.remove(&node);
+            }
             return None;
         }
-        let mut asks = Vec::new();
-        for key in owner.queue.drain(..owner.queue.len().min(ASKS_MAX)) {
-            let lease = self.leases.entry(key);
-            asks.push(Ask { key, waiting: lease.count_waiters(), batch: lease.next_batch(self.terms, now) });
+        let mut request = Request { quota: self.config.quota, asks: Vec::new() };
+        let mut is_legacy = false;
+        if let Some(peer) = self.owner.peers.find(node) {
+            queue.notices = peer.notices();
+            is_legacy = peer.is_legacy;
+            // Release 0.1.4 grants only if the request names its quota.
+            request.quota = peer.quota.unwrap_or(request.quota);
         }
-        Some(Request { quota: self.config.quota, asks })
+        for key in queue.keys.drain(..queue.keys.len().min(ASKS_MAX)) {
+            let lease = self.leases.entry(key);
+            // Release 0.1.4 would let a batch take the whole burst.
+            let batch = if is_legacy { 0 } else { lease.next_batch(self.terms, now) };
+            request.asks.push(Ask { key, waiting: lease.count_waiters(), batch });
+        }
+        Some(request)
     }
 
-    /// Takes the response to a request, or the text of its error. Returns what is wrong with the owner, if anything.
+    /// Takes the response to a request, or the text of its error.
     pub(super) fn complete(
         &mut self,
         now: Time,
         node: NodeId,
         request: &Request,
         response: Result<Response, String>,
-    ) -> Option<Cause> {
-        let cause = match response {
+    ) -> Finding {
+        let finding = match response {
             Ok(Response::Granted { members_digest, grants }) if grants.len() == request.asks.len() => {
-                self.add_grants(now, node, &request.asks, &grants);
-                if members_digest != self.members.digest() {
-                    return Some(Cause::OtherMembers);
+                for (ask, grant) in request.asks.iter().zip(grants) {
+                    let lease = self.leases.entry(ask.key);
+                    lease.add(now, *ask, grant);
+                    lease.serve_waiters(self.terms, now);
                 }
-                let is_slow = self.owners.get(&node).is_some_and(|owner| owner.is_slow(now));
-                return is_slow.then_some(Cause::Slow);
+                self.assess(now, node, request, members_digest)
             }
-            Ok(Response::Granted { .. }) => Cause::Unavailable("its response is for other keys".to_owned()),
-            Ok(Response::UnknownLimiter) => Cause::UnknownLimiter,
-            Ok(Response::OtherQuota(quota)) => Cause::OtherQuota(quota),
-            Err(error) => Cause::Unavailable(error),
+            Ok(Response::OtherQuota(quota)) if quota != request.quota => {
+                if let Some(peer) = self.owner.peers.find(node) {
+                    peer.quota = Some(quota);
+                    peer.is_legacy = true;
+                }
+                Finding::Problem(Cause::OtherQuota(quota))
+            }
+            Ok(Response::Granted { .. } | Response::OtherQuota(_)) => {
+                self.fail(now, node, Cause::Unavailable("its response is for another request".to_owned()))
+            }
+            Ok(Response::UnknownLimiter) => self.fail(now, node, Cause::UnknownLimiter),
+            Err(error) => self.fail(now, node, Cause::Unavailable(error)),
         };
-        let owner = self.owners.entry(node).or_default();
-        owner.retry_at = Some(now + RETRY_INTERVAL);
-        for key in request.asks.iter().map(|ask| ask.key).chain(owner.queue.drain(..)) {
-            let lease = self.leases.entry(key);
-            lease.is_requested = false;
-            lease.release_waiters();
+        // Checks still wait if the request has failed, or if they arrived after it was sent.
+        for ask in &request.asks {
+            self.request_for_waiters(now, ask.key);
         }
-        Some(cause)
+        finding
+    }
+
+    /// Acts on a change of the peers or of this node's phase: waiting checks go to the nodes that now serve their keys.
+    pub(super) fn reroute(&mut self, now: Time) {
+        if self.is_stopped {
+            return;
+        }
+        self.owner.peers.finish_start();
+        self.jobs.extend(self.owner.peers.take_new_tasks().into_iter().map(Job::Exchange));
+        let mut keys = std::mem::take(&mut self.parked);
+        for (node, queue) in &mut self.queues {
+            if self.owner.peers.is_skipped(*node) {
+                keys.extend(queue.keys.drain(..));
+            }
+        }
+        for key in keys {
+            self.request_for_waiters(now, key);
+        }
     }
 
     /// From now on, all keys use this node's share.
@@ -233,23 +250,70 @@ impl State {
         }
     }
 
-    fn add_grants(&mut self, now: Time, node: NodeId, asks: &[Ask], grants: &[Grant]) {
-        let owner = self.owners.entry(node).or_default();
-        owner.retry_at = None;
-        for (ask, grant) in asks.iter().zip(grants) {
-            let lease = self.leases.entry(ask.key);
-            lease.add(self.terms, now, *ask, *grant);
-            lease.serve_waiters(self.terms, now);
-            // Checks that arrived after the request was sent may still wait. If the key has moved, they use this node's
-            // share. Otherwise a steady load would keep the key at its previous owner, which would grant a second quota.
-            if self.members.owner(ask.key) != node {
-                lease.release_waiters();
-            }
-            lease.is_requested = lease.count_waiters() > 0;
-            if lease.is_requested {
-                owner.queue.push_back(ask.key);
-            }
+    fn request_for_waiters(&mut self, now: Time, key: u64) {
+        let lease = self.leases.entry(key);
+        lease.is_requested = false;
+        if lease.count_waiters() > 0 {
+            self.request(now, key);
         }
+    }
+
+    /// Gets permits for `key` from the node that serves it.
+    fn request(&mut self, now: Time, key: u64) {
+        let peers = &self.owner.peers;
+        let lease = self.leases.entry(key);
+        match peers.route(now, key) {
+            Some(node) if node != peers.members().local() => {
+                lease.is_requested = true;
+                let queue = self.queues.entry(node).or_default();
+                queue.keys.push_back(key);
+                if !queue.has_job {
+                    queue.has_job = true;
+                    self.jobs.push(Job::Lease(node));
+                }
+            }
+            _ if matches!(peers.phase(), Phase::Starting { .. }) => {
+                lease.is_requested = true;
+                self.parked.push(key);
+            }
+            Some(_) => {
+                let ask = Ask { key, waiting: lease.count_waiters(), batch: 0 };
+                lease.add(now, ask, self.owner.grant(now, ask));
+                lease.serve_waiters(self.terms, now);
+            }
+            None => lease.release_waiters(),
+        }
+    }
+
+    /// What is wrong with a node that has granted a request.
+    fn assess(&self, now: Time, node: NodeId, request: &Request, members_digest: u64) -> Finding {
+        // A late grant must not clear the problem for which the node is skipped.
+        if self.owner.peers.is_skipped(node) {
+            return Finding::Nothing;
+        }
+        if members_digest != self.owner.peers.members().digest() {
+            return Finding::Problem(Cause::OtherMembers);
+        }
+        if request.quota != self.config.quota {
+            return Finding::Problem(Cause::OtherQuota(request.quota));
+        }
+        if self.queues.get(&node).is_some_and(|queue| queue.is_slow(now)) {
+            return Finding::Problem(Cause::Slow);
+        }
+        Finding::Serves
+    }
+
+    /// Skips a node whose request has failed, unless it has started or stopped since the request was sent.
+    fn fail(&mut self, now: Time, node: NodeId, cause: Cause) -> Finding {
+        let queue = self.queues.entry(node).or_default();
+        queue.missed_deadline_at = None;
+        let mut finding = Finding::Nothing;
+        if let Some(peer) = self.owner.peers.find(node).filter(|peer| peer.notices() == queue.notices) {
+            peer.skip(now);
+            finding = Finding::Problem(cause);
+        }
+        self.reroute(now);
+        finding
     }
 }
 
@@ -258,12 +322,5 @@ fn terms(config: &Config, members: &Members) -> Terms {
         scale: Scale(config.quota),
         members: members.count(),
         batch_max: config.batch_max_for(members.count()),
-    }
-}
-
-fn grant(buckets: &mut Table<Bucket>, scale: Scale, now: Time, ask: Ask) -> Grant {
-    match buckets.find_or_add(ask.key, |bucket| bucket.is_full(scale, now)) {
-        Some(bucket) => bucket.grant(scale, now, ask),
-        None => Grant::TABLE_FULL,
     }
 }

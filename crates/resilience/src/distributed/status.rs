@@ -12,7 +12,7 @@ use crate::Quota;
 pub struct Status {
     /// The members, including this node, in the order of their IDs.
     pub members: Vec<NodeId>,
-    /// What the latest request of each limiter to each owner has found. A node sends requests only when it has checks.
+    /// What the latest request of each limiter to each owner has found.
     pub problems: Vec<Problem>,
 }
 
@@ -32,11 +32,11 @@ pub struct Problem {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Cause {
-    /// The request failed with this error. This node uses its own share for the owner's keys.
+    /// The request failed with this error, or the owner is starting or stopping. Its keys go to the next node on the ring.
     Unavailable(String),
-    /// The owner has no limiter of this name. This node uses its own share for the owner's keys.
+    /// The owner has no limiter of this name. Its keys go to the next node on the ring.
     UnknownLimiter,
-    /// The owner's limiter has this other quota. This node uses its own share for the owner's keys.
+    /// The owner's limiter has this other quota, from which it grants permits.
     OtherQuota(Quota),
     /// The owner has another list of members, so some keys may have two owners. It still grants permits.
     OtherMembers,
@@ -46,9 +46,9 @@ pub enum Cause {
 }
 
 impl Cause {
-    /// Whether this node uses its own share of the quota for all checks of the owner's keys.
+    /// Whether this node skips the owner, and sends its keys to the next node on the ring.
     pub fn is_fallback(&self) -> bool {
-        !matches!(self, Self::OtherMembers | Self::Slow)
+        matches!(self, Self::Unavailable(_) | Self::UnknownLimiter)
     }
 }
 

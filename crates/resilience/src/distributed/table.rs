@@ -19,13 +19,16 @@ impl<T: Default> Table<T> {
 
     /// Returns the entry of `key`, or `None` if the key is new and the table is full. A new key evicts some unused entries.
     pub(super) fn find_or_add(&mut self, key: u64, is_unused: impl Fn(&T) -> bool) -> Option<&mut T> {
-        if !self.entries.contains_key(&key) {
-            self.sweep(is_unused);
-            if self.entries.len() >= self.capacity {
-                return None;
-            }
-        }
-        Some(self.entry(key))
+        self.find_or_add_within(self.capacity, key, is_unused)
+    }
+
+    /// Like [`find_or_add`](Self::find_or_add) with twice the capacity, so that a full table has room for another's entries.
+    pub(super) fn find_or_adopt(&mut self, key: u64, is_unused: impl Fn(&T) -> bool) -> Option<&mut T> {
+        self.find_or_add_within(2 * self.capacity, key, is_unused)
+    }
+
+    pub(super) fn has_room_for(&self, key: u64) -> bool {
+        self.entries.len() < self.capacity || self.entries.contains_key(&key)
     }
 
     /// The entry of a key that [`find_or_add`](Self::find_or_add) has accepted, and that is still in use.
@@ -37,14 +40,35 @@ impl<T: Default> Table<T> {
         self.entries.values_mut()
     }
 
-    fn sweep(&mut self, is_unused: impl Fn(&T) -> bool) {
+    /// The entries in the order of their keys, beginning at `first`.
+    pub(super) fn entries_from(&self, first: u64) -> impl Iterator<Item = (u64, &T)> {
+        self.entries.range(first..).map(|(key, entry)| (*key, entry))
+    }
+
+    /// Examines the next few entries, and evicts the unused ones.
+    pub(super) fn sweep(&mut self, is_unused: impl Fn(u64, &T) -> bool) {
         for _ in 0..SWEEP_LENGTH.min(self.entries.len()) {
             let next = self.entries.range(self.cursor..).next().or_else(|| self.entries.first_key_value());
             let Some((&key, entry)) = next else { return };
-            if is_unused(entry) {
+            if is_unused(key, entry) {
                 self.entries.remove(&key);
             }
             self.cursor = key.wrapping_add(1);
         }
+    }
+
+    fn find_or_add_within(
+        &mut self,
+        capacity: usize,
+        key: u64,
+        is_unused: impl Fn(&T) -> bool,
+    ) -> Option<&mut T> {
+        if !self.entries.contains_key(&key) {
+            self.sweep(|_, entry| is_unused(entry));
+            if self.entries.len() >= capacity {
+                return None;
+            }
+        }
+        Some(self.entry(key))
     }
 }

@@ -1,4 +1,4 @@
-//! Carries the limiters' requests and responses over the transport.
+//! The task that runs the limiters' requests, and the handler that answers the other members.
 
 use std::sync::Arc;
 
@@ -8,21 +8,19 @@ use futures_util::stream::FuturesUnordered;
 use quorate_core::NodeId;
 use quorate_driver::handle::ShutdownSignal;
 use quorate_transport::error::RegisterError;
-use quorate_transport::{
-    Body, Handler, Incoming, Lane, Message, NodeIdentity, Registration, Status, StatusCode, Transport,
-};
+use quorate_transport::{Body, Handler, Incoming, NodeIdentity, Registration, Status, StatusCode, Transport};
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
 
 use super::PROTOCOL;
-use super::limiter::Limiter;
+use super::limiter::Call;
+use super::link::Link;
+use super::owner::Finding;
+use super::peers::Phase;
 use super::registry::Registry;
+use super::state::State;
+use super::wire::hand_over::{self, Action};
 use super::wire::{Request, Response};
-
-/// A limiter that has requests for an owner.
-pub(super) struct Call {
-    pub(super) limiter: Arc<Limiter>,
-    pub(super) owner: NodeId,
-}
 
 pub(super) struct Worker {
     link: Link,
@@ -48,65 +46,26 @@ impl Worker {
     }
 
     pub(super) async fn run(mut self, shutdown: ShutdownSignal) -> Result<(), TransportClosed> {
+        let link = &self.link;
+        // Checks go on during the hand-over.
+        let mut stop = std::pin::pin!(async {
+            shutdown.requested().await;
+            link.hand_over().await;
+        });
         let mut in_flight = FuturesUnordered::new();
         loop {
             tokio::select! {
                 biased;
-                () = shutdown.requested() => return Ok(()),
+                () = &mut stop => return Ok(()),
                 // A transport drops a handler that is still registered only when it shuts down.
-                _ = &mut self.handler_dropped => return Err(TransportClosed),
+                _ = &mut self.handler_dropped => {
+                    return if shutdown.is_requested() { Ok(()) } else { Err(TransportClosed) };
+                }
                 Some(()) = in_flight.next() => {}
-                Some(call) = self.calls.recv() => in_flight.push(self.link.send_requests(call)),
+                Some(call) = self.calls.recv() => in_flight.push(link.run(call)),
             }
         }
     }
-}
-
-/// Sends requests. Dropping it stops the limiters, however the task ends.
-struct Link {
-    transport: Arc<dyn Transport>,
-    registry: Arc<Registry>,
-}
-
-impl Link {
-    /// Sends a limiter's requests to one owner, one at a time, until it has no more.
-    async fn send_requests(&self, Call { limiter, owner }: Call) {
-        loop {
-            let Some(request) = limiter.lock().next_request(limiter.now(), owner) else { return };
-            let response = self.exchange(&limiter, owner, &request).await;
-            let cause = limiter.lock().complete(limiter.now(), owner, &request, response);
-            #[cfg(feature = "metrics")]
-            count_request(&limiter.name, cause.as_ref());
-            self.registry.report(&limiter.name, owner, cause);
-        }
-    }
-
-    async fn exchange(
-        &self,
-        limiter: &Limiter,
-        owner: NodeId,
-        request: &Request,
-    ) -> Result<Response, String> {
-        let message = Message::new(PROTOCOL, request.encode())
-            .on_channel(limiter.id)
-            .on_lane(Lane::Control)
-            .within(limiter.config.deadline);
-        let bytes = self.transport.call(owner, message).await.map_err(|error| error.to_string())?;
-        Response::decode(&bytes).map_err(|error| format!("its response cannot be decoded: {error}"))
-    }
-}
-
-impl Drop for Link {
-    fn drop(&mut self) {
-        self.registry.stop();
-    }
-}
-
-#[cfg(feature = "metrics")]
-fn count_request(limiter: &str, cause: Option<&super::Cause>) {
-    let result = if cause.is_some_and(super::Cause::is_fallback) { "failed" } else { "answered" };
-    metrics::counter!("quorate_resilience_lease_requests_total", "limiter" => limiter.to_owned(), "result" => result)
-        .increment(1);
 }
 
 /// Answers the other members. The transport keeps clients away from it.
@@ -117,18 +76,45 @@ struct Responder {
 
 #[async_trait]
 impl Handler for Responder {
-    async fn on_call(&self, _from: NodeIdentity, call: Incoming) -> Result<Body, Status> {
-        let request = Request::decode(&call.body).map_err(|error| {
-            Status::new(StatusCode::Rejected, format!("the request for permits cannot be decoded: {error}"))
-        })?;
-        let response = match self.registry.find(call.channel) {
-            Some(limiter) => limiter.lock().answer(limiter.now(), &request),
-            None => Response::UnknownLimiter,
+    async fn on_call(&self, from: NodeIdentity, call: Incoming) -> Result<Body, Status> {
+        if call.body.first() == Some(&hand_over::VERSION) {
+            let request = hand_over::Request::decode(&call.body).map_err(undecodable)?;
+            return Ok(self.exchange(from.node, call.channel, &request).encode().into());
+        }
+        let request = Request::decode(&call.body).map_err(undecodable)?;
+        Ok(self.grant(call.channel, &request).await?.encode().into())
+    }
+}
+
+impl Responder {
+    async fn grant(&self, limiter_id: u64, request: &Request) -> Result<Response, Status> {
+        let Some(limiter) = self.registry.find(limiter_id) else { return Ok(Response::UnknownLimiter) };
+        // While the buckets are on their way, no node has them. Half the deadline leaves the time to ask the next node.
+        let has_moved = |state: &State| {
+            !matches!(state.owner.peers.phase(), Phase::Starting { has_stand_in: false } | Phase::HandingOver)
         };
-        Ok(response.encode().into())
+        let _ = timeout(limiter.config.deadline / 2, limiter.wait_until(has_moved)).await;
+        limiter.with_state(|state, now| {
+            if state.owner.peers.phase() != Phase::Serving {
+                return Err(Status::new(StatusCode::Rejected, "its rate limiter is starting or stopping"));
+            }
+            let grants = request.asks.iter().map(|ask| state.owner.grant(now, *ask)).collect();
+            Ok(Response::Granted { members_digest: state.owner.peers.members().digest(), grants })
+        })
     }
 
-    fn needs_task(&self) -> bool {
-        false
+    fn exchange(&self, from: NodeId, limiter_id: u64, request: &hand_over::Request) -> hand_over::Response {
+        let Some(limiter) = self.registry.find(limiter_id) else {
+            return hand_over::Response::UnknownLimiter;
+        };
+        let report = limiter.change(|state, now| state.owner.answer(now, from, request));
+        if matches!(request.action, Action::Fetch { has_started: true, .. }) {
+            self.registry.report(&limiter.name, from, Finding::Serves);
+        }
+        hand_over::Response::Report(report)
     }
+}
+
+fn undecodable(error: quorate_core::wire::Error) -> Status {
+    Status::new(StatusCode::Rejected, format!("the rate limiter's request cannot be decoded: {error}"))
 }

@@ -11,7 +11,10 @@
 //! grant    = ready:u32 reserved:u32 wait_nanos:u64 remaining:u32
 //! ```
 //!
-//! A grant whose fields are all 0 means that the owner's table has no room for the key.
+//! A grant whose fields are all 0 means that the owner's table has no room for the key. Only release 0.1.4 reserves
+//! permits, and only it refuses a request that names another quota.
+
+pub(super) mod hand_over;
 
 use std::time::Duration;
 
@@ -53,7 +56,7 @@ pub(super) enum Response {
 pub(super) struct Grant {
     /// Permits that can be used at once.
     pub(super) ready: u32,
-    /// Further permits. The first is due after `wait`, and the others follow at the quota's rate.
+    /// Further permits, which release 0.1.4 reserves for a batch. This release asks it for no batches, and reserves none.
     pub(super) reserved: u32,
     /// The time until the first permit after the ready ones is due.
     pub(super) wait: Duration,
@@ -80,7 +83,7 @@ impl Request {
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, Error> {
-        let mut reader = open(bytes)?;
+        let mut reader = open(bytes, VERSION)?;
         let quota = read_quota(&mut reader)?;
         let mut asks = Vec::new();
         for _ in 0..read_count(&mut reader)? {
@@ -116,7 +119,7 @@ impl Response {
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, Error> {
-        let mut reader = open(bytes)?;
+        let mut reader = open(bytes, VERSION)?;
         let response = match reader.u8()? {
             0 => {
                 let members_digest = reader.u64()?;
@@ -140,9 +143,9 @@ impl Response {
     }
 }
 
-fn open(bytes: &[u8]) -> Result<Reader<&[u8]>, Error> {
+fn open(bytes: &[u8], version: u8) -> Result<Reader<&[u8]>, Error> {
     let mut reader: Reader<&[u8]> = Reader::new(bytes);
-    if reader.u8()? != VERSION {
+    if reader.u8()? != version {
         return Err(Error::Field("version"));
     }
     Ok(reader)

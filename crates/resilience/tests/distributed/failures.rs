@@ -19,8 +19,9 @@ fn fleet() -> Fleet {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_uses_its_share_while_the_owner_is_silent() {
+async fn a_node_that_reaches_nobody_serves_the_keys_itself() {
     let fleet = fleet();
+    fleet.ready().await;
     let node = fleet.other();
     let limiters = fleet.limiters[node].limiters();
     let mut events = limiters.events();
@@ -31,13 +32,13 @@ async fn a_node_uses_its_share_while_the_owner_is_silent() {
     silence.cut = Cut::Outbound;
     fleet.links[node].set(silence);
     let tally = fleet.offer(1_000, weights, 4 * SECOND).await;
-    assert!((390..=410).contains(&tally.admitted.len()), "{}", tally.admitted.len());
+    assert!((1_800..=2_100).contains(&tally.admitted.len()), "{}", tally.admitted.len());
     assert!(tally.longest_check <= DEADLINE + Duration::from_millis(1));
-    assert!(tally.messages <= 2 * 8, "the owner is asked twice a second");
+    assert!(tally.messages <= 4 * 2 * 8, "each peer is asked twice a second");
     let Some(Ok(Event::Began(problem))) = events.next().await else { panic!("no problem began") };
     assert!(matches!(problem.cause, Cause::Unavailable(_)));
     assert_eq!(problem.owner, fleet.limiters[node].owner(KEY));
-    assert_eq!(limiters.status().problems, [problem]);
+    assert_eq!(limiters.status().problems[0], problem);
     assert_eq!(limiters.health(), Ok(()));
 
     // Once the silence is known, no check waits.
@@ -65,13 +66,46 @@ async fn an_isolated_owner_and_the_others_stay_below_twice_the_quota() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_a_crash_of_the_owner_the_others_admit_their_shares() {
+async fn after_a_crash_of_the_owner_the_next_node_grants_the_quota() {
     let fleet = fleet();
+    fleet.ready().await;
     let mut weights = [1; 5];
     weights[fleet.owner()] = 0;
     fleet.network.crash(NODES[fleet.owner()].into());
     let admitted = fleet.offer(1_000, weights, 4 * SECOND).await.admitted.len();
-    assert!((1_550..=1_640).contains(&admitted), "{admitted}");
+    assert!((2_000..=2_050).contains(&admitted), "{admitted}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_check_that_misses_its_deadline_is_told_to_retry_soon() {
+    let fleet = Fleet::new(Quota::new(5, 86_400 * SECOND, 5).unwrap());
+    fleet.ready().await;
+    let limiter = &fleet.limiters[fleet.other()];
+    fleet.links[fleet.other()].set(delay(DEADLINE * 2 / 5));
+    // The later checks wait behind the first request, and the share has one permit.
+    let first = limiter.check(KEY);
+    let later = async {
+        sleep(ONE_WAY_DELAY).await;
+        tokio::join!(limiter.check(KEY), limiter.check(KEY))
+    };
+    let (first, (second, third)) = tokio::join!(first, later);
+    first.unwrap();
+    assert!(second.and(third).unwrap_err().retry_after.unwrap() < SECOND);
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_a_partition_the_owner_learns_what_the_next_node_has_granted() {
+    let fleet = Fleet::new(Quota::new(5, 86_400 * SECOND, 5).unwrap());
+    fleet.ready().await;
+    fleet.network.isolate(NODES[fleet.owner()].into());
+    for _ in 0..5 {
+        fleet.limiters[fleet.other()].check(KEY).await.unwrap();
+    }
+    fleet.network.heal_all();
+    sleep(SECOND).await;
+    for limiter in &fleet.limiters {
+        assert!(limiter.check(KEY).await.is_err());
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -124,12 +158,20 @@ async fn a_stopped_node_uses_its_share_and_sends_nothing() {
     let fleet = fleet();
     let limiter = &fleet.limiters[fleet.other()];
     let (waiting, _) = tokio::join!(limiter.check(KEY), limiter.limiters().shutdown());
-    let mut admitted = u32::from(waiting.is_ok());
+    waiting.unwrap();
+    sleep(SECOND).await;
+    // The others keep probing until they stop too.
+    for other in &fleet.limiters {
+        other.limiters().shutdown().await;
+    }
+    let messages_before = fleet.messages.load(Ordering::Relaxed);
+    let mut admitted = 0;
     for _ in 0..50 {
         admitted += u32::from(limiter.check(KEY).await.is_ok());
     }
     assert_eq!(admitted, 10);
-    assert_eq!(fleet.messages.load(Ordering::Relaxed), 0);
+    sleep(SECOND).await;
+    assert_eq!(fleet.messages.load(Ordering::Relaxed), messages_before);
 }
 
 #[tokio::test(start_paused = true)]
@@ -172,6 +214,7 @@ async fn an_owner_that_answers_too_late_for_some_checks_is_reported() {
     let mut weights = [0; 5];
     weights[node] = 1;
 
+    fleet.ready().await;
     // Each request meets the deadline, but a check that waits for two does not.
     fleet.links[node].set(delay(DEADLINE * 2 / 5));
     fleet.offer(100, weights, SECOND).await;
@@ -186,6 +229,7 @@ async fn an_owner_that_answers_too_late_for_some_checks_is_reported() {
 #[tokio::test(start_paused = true)]
 async fn an_old_failure_does_not_limit_a_burst_to_the_share() {
     let fleet = fleet();
+    fleet.ready().await;
     let limiter = &fleet.limiters[fleet.other()];
     fleet.network.isolate(NODES[fleet.owner()].into());
     limiter.check(KEY).await.unwrap();

@@ -25,9 +25,11 @@ async fn each_name_has_its_own_limits_and_one_config() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_owner_without_the_same_limiter_is_reported_and_not_used() {
+async fn an_owner_with_another_quota_grants_it_and_one_without_the_limiter_is_skipped() {
     let theirs = Quota::per_second(5, 500).unwrap();
-    for (name, cause) in [("api", Cause::OtherQuota(theirs)), ("other", Cause::UnknownLimiter)] {
+    for (name, cause, expected) in
+        [("api", Cause::OtherQuota(theirs), 20), ("other", Cause::UnknownLimiter, 10)]
+    {
         let network = MemoryNetwork::new(ClusterId::new(1));
         let start = |node: u64| Limiters::start(Arc::new(network.join(node.into())), [1, 2]).unwrap();
         let limiter = start(1).limiter("api", quota()).unwrap();
@@ -37,7 +39,7 @@ async fn an_owner_without_the_same_limiter_is_reported_and_not_used() {
         for _ in 0..20 {
             admitted += u32::from(limiter.check(&key).await.is_ok());
         }
-        assert_eq!(admitted, 5);
+        assert_eq!(admitted, expected);
         assert_eq!(limiter.limiters().status().problems[0].cause, cause);
     }
 }
