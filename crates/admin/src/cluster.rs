@@ -5,7 +5,10 @@ mod nodes;
 pub(crate) mod removal;
 mod service;
 
+use std::time::Duration;
+
 use quorate_raft::client::ClientError;
+use tokio::time::Instant;
 
 use self::nodes::Nodes;
 use crate::arguments::{Arguments, Command};
@@ -20,7 +23,16 @@ pub(crate) async fn run(arguments: &Arguments, command: &Command) -> Result<Repo
     if arguments.has_group() || (name.is_none() && !all::covers(command)) {
         return commands::run(&group, command).await;
     }
-    let nodes = Nodes::find(&connection).await?;
+    // The nodes may still be starting, so the search is a part of `--wait`.
+    let start = Instant::now();
+    let wait = if let Command::SafeToStop { wait, .. } = command { *wait } else { Duration::ZERO };
+    let nodes = Nodes::find(&connection, connection.timeout.max(wait)).await?;
+    let command = match *command {
+        Command::SafeToStop { node, reserve, .. } => {
+            &Command::SafeToStop { node, wait: wait.saturating_sub(start.elapsed()), reserve }
+        }
+        _ => command,
+    };
     if !nodes.is_cluster() {
         return commands::run(&group, command).await.map_err(explain_earlier_release);
     }

@@ -1,5 +1,7 @@
 //! The runbook's commands, on a `Cluster` that has each kind of service.
 
+mod hazards;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::net::TcpListener;
@@ -92,7 +94,7 @@ impl Deployment {
         }
     }
 
-    async fn start_node(&self, number: usize) -> Node {
+    fn config(&self, number: usize) -> Config {
         let seed =
             &self.addresses[..if self.has_formed && !self.await_restore { self.size + 1 } else { self.size }];
         let path = self.directory.path().join(format!("node{number}"));
@@ -102,7 +104,11 @@ impl Deployment {
         config.size = self.size;
         config.may_bootstrap = !self.has_formed;
         config.await_restore = self.await_restore;
-        let cluster = Cluster::start(config).await.unwrap();
+        config
+    }
+
+    async fn start_node(&self, number: usize) -> Node {
+        let cluster = Cluster::start(self.config(number)).await.unwrap();
         let kv = cluster.kv("kv").await.unwrap();
         cluster.kv("locks").await.unwrap();
         let set_replicas =

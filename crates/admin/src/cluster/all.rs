@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use quorate_core::internal::fs::rename_durably;
 use serde_json::{Value, json};
 
-use super::nodes::{Nodes, Service};
+use super::nodes::{Node, Nodes, Service};
 use super::service;
 use crate::arguments::Command;
 use crate::output::{Report, printable, table};
@@ -64,6 +64,10 @@ async fn health(nodes: &Nodes<'_>) -> Report {
     if !rows.is_empty() {
         report.text +=
             &format!("\nnodes that are not ready\n\n{}", table(["ID", "ADDRESS", "SERVICE", "REASON"], rows));
+        report.status = 1;
+    }
+    // A node without a required service is not ready.
+    if items(&report.json["services"]).next().is_none() {
         report.status = 1;
     }
     let services = || items(&report.json["services"]);
@@ -124,7 +128,12 @@ async fn backup(nodes: &Nodes<'_>, folder: &Path, without_history: bool) -> Resu
         let command = Command::Backup { file: file.clone(), without_history };
         let written = service::run(nodes, service, &command).await;
         written.map_err(|error| {
-            format!("cannot back up `{}`, so {} was not written: {error}", service.name, folder.display())
+            let name = &service.name;
+            let mut problems = nodes.answering.iter().flat_map(Node::problems);
+            let problem = problems.find(|(other, _)| other == name);
+            let cause =
+                problem.map(|(_, problem)| format!(" (a node reports: {problem})")).unwrap_or_default();
+            format!("cannot back up `{name}`, so {} was not written: {error}{cause}", folder.display())
         })?;
         let bytes = file.metadata()?.len();
         let file = folder.join(name).display().to_string();

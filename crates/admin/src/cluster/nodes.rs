@@ -31,7 +31,7 @@ pub(super) struct Node {
     pub(super) services: Vec<ServiceDescription>,
 }
 
-/// A service that at least one node runs.
+/// A service that at least one node runs, or has the data of.
 pub(super) struct Service {
     pub(super) name: String,
     pub(super) kind: Kind,
@@ -46,13 +46,16 @@ enum Answer {
 }
 
 impl<'a> Nodes<'a> {
-    /// Asks the seed's addresses until one answers, or until the timeout.
-    pub(super) async fn find(connection: &'a Connection) -> Result<Self, ClientError> {
-        with_progress(Self::find_quietly(connection), async || "looking for a server".into()).await
+    /// Asks the seed's addresses until one answers, for at most `limit`.
+    pub(super) async fn find(connection: &'a Connection, limit: Duration) -> Result<Self, ClientError> {
+        with_progress(Self::find_quietly(connection, limit), async || "looking for a server".into()).await
     }
 
-    pub(super) async fn find_quietly(connection: &'a Connection) -> Result<Self, ClientError> {
-        let deadline = deadline_after(connection.timeout);
+    pub(super) async fn find_quietly(
+        connection: &'a Connection,
+        limit: Duration,
+    ) -> Result<Self, ClientError> {
+        let deadline = deadline_after(limit);
         let mut misses = BTreeMap::new();
         loop {
             let nodes = Self::ask_all(connection, deadline, &mut misses).await;
@@ -105,7 +108,7 @@ impl<'a> Nodes<'a> {
         self.other_servers.contains(&node) || self.answering.iter().any(|other| other.id == node)
     }
 
-    /// The services of all nodes, by name. A node that is starting has only some of them.
+    /// The services of all nodes, by name. A new node that is starting has only some of them.
     pub(super) fn services(&self) -> Vec<Service> {
         let mut services = BTreeMap::new();
         for described in self.answering.iter().flat_map(|node| &node.services) {
@@ -120,15 +123,23 @@ impl<'a> Nodes<'a> {
         services.into_values().collect()
     }
 
-    /// The node for the attempt with this number. The healthy nodes take turns, or else all.
+    /// The node for the attempt with this number. The healthy nodes that have all services take turns, or else all nodes.
     pub(super) fn contact(&self, attempt: usize) -> NodeId {
-        let mut candidates =
-            Vec::from_iter(self.answering.iter().filter(|node| node.problems().count() == 0));
+        let mut candidates = Vec::from_iter(self.answering.iter());
+        candidates.retain(|node| node.problems().count() == 0 && self.lacked_by(node.id).is_none());
         if candidates.is_empty() {
             candidates.extend(&self.answering);
         }
         assert!(!candidates.is_empty(), "only a `Cluster` is called");
         candidates[attempt % candidates.len()].id
+    }
+
+    /// A required service that this answering node does not have.
+    pub(super) fn lacked_by(&self, node: NodeId) -> Option<String> {
+        let node = self.answering.iter().find(|other| other.id == node)?;
+        let is_lacked = |service: &Service| node.services.iter().all(|own| own.name != service.name);
+        let mut services = self.services().into_iter();
+        services.find(|service| service.is_required && is_lacked(service)).map(|service| service.name)
     }
 
     /// A node's stop check, for one service or for all. The seed need not list the node.

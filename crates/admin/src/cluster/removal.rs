@@ -36,7 +36,7 @@ pub(crate) struct RemoveArguments {
 
 pub(crate) async fn run(arguments: &Arguments, removal: &RemoveArguments) -> Result<Report, Failure> {
     let connection = Connection::open(arguments)?;
-    let nodes = Nodes::find(&connection).await?;
+    let nodes = Nodes::find(&connection, connection.timeout).await?;
     let mut run = Run { removal, members: BTreeSet::new(), losses: Vec::new(), has_begun: false };
     let obstacle = RefCell::new("the other nodes are taking the data over".to_owned());
     let attempts = timeout_at(deadline_after(removal.wait), run.repeat(nodes, &obstacle));
@@ -78,7 +78,7 @@ impl Run<'_> {
             number += 1;
             sleep(RETRY_PAUSE).await;
             // During an outage, the next attempt asks the earlier nodes and reports their errors.
-            if let Ok(current) = Nodes::find_quietly(nodes.connection).await {
+            if let Ok(current) = Nodes::find_quietly(nodes.connection, nodes.connection.timeout).await {
                 nodes = current;
             }
         }
@@ -100,6 +100,10 @@ impl Run<'_> {
             }
         }
         let contact = nodes.contact(number);
+        // The contact removes a node only from its own services.
+        if let Some(service) = nodes.lacked_by(contact) {
+            return Err(ClientError::Unavailable(format!("node {contact} has not started `{service}`")));
+        }
         for &node in named {
             let request = Request::RemoveNode { node: node.get() };
             let answer = nodes::call(nodes.connection, contact, &request, self.removal.wait).await;

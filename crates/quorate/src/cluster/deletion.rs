@@ -52,6 +52,8 @@ impl Cluster {
             "another, because a recovery or restore has left its only copy on this node; to lose that data, list it in `removing`",
         )?;
         let deleted = blocking(move || resources.directory.delete(&service)).await?;
-        deleted.map_err(|error| Error::start(format!("the deletion of the service `{name}`"), error))
+        deleted.map_err(|error| Error::start(format!("the deletion of the service `{name}`"), error))?;
+        self.registry.forget_stored(name);
+        Ok(())
     }
 }

@@ -81,6 +81,8 @@ impl Server {
     }
 
     fn describe(&self) -> Description {
+        // A service that starts during this call must be in one of the two lists.
+        let unstarted = self.registry.unstarted();
         let layouts = self.registry.layouts();
         let describe = |ServiceStatus { name, health }| {
             Some(ServiceDescription {
@@ -90,7 +92,14 @@ impl Server {
                 name,
             })
         };
-        Description { services: self.registry.status().services.into_iter().filter_map(describe).collect() }
+        let mut services = Vec::from_iter(self.registry.status().services.into_iter().filter_map(describe));
+        services.extend(unstarted.into_iter().map(|(name, kind)| ServiceDescription {
+            name,
+            kind: kind.name.to_owned(),
+            is_required: true,
+            problem: Some(UNSTARTED.to_owned()),
+        }));
+        Description { services }
     }
 
     async fn reserve_stop(&self, service: Option<&str>, time: Duration) -> Result<(), String> {
@@ -117,6 +126,9 @@ impl Server {
 
     /// One attempt, so that the operator sees each obstacle at once.
     async fn remove(&self, node: NodeId) -> Result<(), BoxError> {
+        if let Some(name) = self.registry.unstarted().keys().next() {
+            return Err(format!("{name} on node {}: {UNSTARTED}", self.node).into());
+        }
         for (name, service) in self.registry.all_services()? {
             service.remove_member(node).await.map_err(|error| format!("{name}: {error}"))?;
         }
@@ -144,4 +156,6 @@ fn stopping() -> Status {
     Status::new(StatusCode::Failed, "the node is stopping")
 }
 
+const UNSTARTED: &str = "the node has data of this service, but has not started it; if the program no longer has the \
+                         service, list it in `removing` or delete its data";
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);

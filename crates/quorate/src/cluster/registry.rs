@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use super::Error;
 use super::config::group_of;
 use super::error::BoxError;
-use super::kind::{Kind, Layout};
+use super::kind::{Kind, Layout, Naming};
 use super::service::Service;
 
 /// The state of a node's services.
@@ -49,6 +49,8 @@ pub(super) struct Registry(Mutex<State>);
 #[derive(Default)]
 struct State {
     entries: BTreeMap<String, Entry>,
+    /// The services that have had data in the node's directory, except those in `Config::removing`.
+    stored: BTreeMap<String, Kind>,
     is_closed: bool,
     /// Tells a client that has a wrong name which services there are.
     names: Option<ServiceNames>,
@@ -182,6 +184,25 @@ impl Registry {
             None => Err(Error::task("use", &name, STARTING)),
         };
         entries.into_iter().map(started).collect()
+    }
+
+    pub(super) fn set_stored(&self, stored: BTreeMap<String, Kind>) {
+        self.lock().stored = stored;
+    }
+
+    pub(super) fn forget_stored(&self, name: &str) {
+        self.lock().stored.remove(name);
+    }
+
+    /// The stored services that the program has not started. It may be about to, because it starts one service at a time.
+    pub(super) fn unstarted(&self) -> BTreeMap<String, Kind> {
+        let state = self.lock();
+        let runs_under_another_name = |kind: Kind| {
+            kind.naming == Naming::Label && state.entries.values().any(|it| it.admission.layout.kind == kind)
+        };
+        let mut unstarted = state.stored.clone();
+        unstarted.retain(|name, kind| !state.entries.contains_key(name) && !runs_under_another_name(*kind));
+        unstarted
     }
 
     pub(super) fn is_required(&self, name: &str) -> bool {
