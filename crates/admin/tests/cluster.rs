@@ -5,6 +5,7 @@ mod hazards;
 use std::collections::BTreeMap;
 use std::fs;
 use std::net::TcpListener;
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -76,9 +77,12 @@ struct Deployment {
 
 impl Deployment {
     fn new(size: usize) -> Self {
-        // Outgoing connections of other tests come from 127.0.0.1, so they cannot take a stopped node's port.
-        let any = if cfg!(target_os = "linux") { "127.0.0.78:0" } else { "127.0.0.1:0" };
-        let listeners = Vec::from_iter((0..=size).map(|_| TcpListener::bind(any).unwrap()));
+        // Each deployment has its own host, and outgoing connections come from 127.0.0.1. So no other test can take a stopped
+        // node's port.
+        static HOSTS: AtomicU8 = AtomicU8::new(1);
+        let host = format!("127.78.{}.{}", std::process::id() % 256, HOSTS.fetch_add(1, Ordering::Relaxed));
+        let host = if cfg!(target_os = "linux") { &host } else { "127.0.0.1" };
+        let listeners = Vec::from_iter((0..=size).map(|_| TcpListener::bind((host, 0)).unwrap()));
         let addresses = listeners.iter().map(|it| it.local_addr().unwrap().to_string()).collect();
         let directory = TempDir::new().unwrap();
         fs::write(directory.path().join("member"), SECRET).unwrap();
