@@ -33,11 +33,13 @@ fn random_events_keep_the_properties() {
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
-/// Runs one event on a cluster that starts with `nodes` nodes. `QUORATE_SEED` chooses another seed than 0.
+/// Runs one event on a cluster that starts with `nodes` nodes. An unoptimised build takes only the first of the seeds.
 fn check(nodes: usize, event: Event) {
-    let seed = Seeds::from_env(0..1, "").unwrap().range().start;
-    if let Err(report) = run(seed, nodes, &[event]) {
-        panic!("{report}");
+    let count_max = if cfg!(debug_assertions) { 1 } else { usize::MAX };
+    for seed in Seeds::from_env(0..1, "").unwrap().range().take(count_max) {
+        if let Err(report) = run(seed, nodes, &[event]) {
+            panic!("{report}");
+        }
     }
     for pair in waiting::PAIRS.iter().filter(|pair| pair.event == event.name) {
         writeln!(std::io::stderr(), "skipped: {:?} in {}: {}", pair.subjects, pair.event, pair.reason)

@@ -32,8 +32,15 @@ fn accesses(discovery: Discovery) -> Vec<Access> {
 
 struct Instances {
     discovery: Discovery,
-    /// Those of this entrance, oldest first. A node drops them only after it has stopped, so they then stay until their lease ends.
+    /// Those of this entrance, oldest first.
     registrations: Mutex<BTreeMap<String, VecDeque<Registration>>>,
+}
+
+/// Dropping a registration removes its instance, which the model would take for a lost write.
+impl Drop for Instances {
+    fn drop(&mut self) {
+        std::mem::forget(std::mem::take(&mut self.registrations));
+    }
 }
 
 #[async_trait]
