@@ -42,8 +42,9 @@ fn check(nodes: usize, event: Event) {
         }
     }
     for pair in waiting::PAIRS.iter().filter(|pair| pair.event == event.name) {
-        writeln!(std::io::stderr(), "skipped: {:?} in {}: {}", pair.subjects, pair.event, pair.reason)
-            .unwrap();
+        // The harness would capture `eprintln!`.
+        let _ =
+            writeln!(std::io::stderr(), "skipped: {:?} in {}: {}", pair.subjects, pair.event, pair.reason);
     }
 }
 
