@@ -17,7 +17,7 @@ pub enum Release {
     Old,
     /// It has other types, one more keyspace and one more service.
     New,
-    /// The new release, with a migration that panics.
+    /// The new release, with a migration that panics. It affects the whole process, so only the soak test uses it.
     Broken,
 }
 

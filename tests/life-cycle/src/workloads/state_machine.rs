@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use async_trait::async_trait;
 use quorate::cluster::Client;
@@ -21,9 +22,8 @@ impl Service for Machine {
         let access = match node.release {
             Release::Old => Access::new(COUNT, node.cluster.raft(NAME, Counters::default()).await?),
             Release::New | Release::Broken => {
-                let machine =
-                    NewCounters { is_broken: node.release == Release::Broken, ..NewCounters::default() };
-                Access::new(COUNT, node.cluster.raft(NAME, machine).await?)
+                IS_MIGRATION_BROKEN.store(node.release == Release::Broken, Ordering::Relaxed);
+                Access::new(COUNT, node.cluster.raft(NAME, NewCounters::default()).await?)
             }
         };
         Ok(vec![access])
@@ -70,8 +70,6 @@ struct NewCounters {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     total: Option<u64>,
     counts: BTreeMap<String, u64>,
-    #[serde(skip)]
-    is_broken: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -91,7 +89,7 @@ impl SerdeStateMachine for NewCounters {
     }
 
     fn migrate(&mut self, _: RangeInclusive<u32>, _: &ApplyContext) {
-        assert!(!self.is_broken, "this release's migration is broken");
+        assert!(!IS_MIGRATION_BROKEN.load(Ordering::Relaxed), "this release's migration is broken");
         self.total = Some(self.counts.values().sum());
     }
 
@@ -161,5 +159,7 @@ impl Target for client::Client<Counters> {
     }
 }
 
+/// A migration is tried on a decoded copy of the state, so a field could not carry this.
+static IS_MIGRATION_BROKEN: AtomicBool = AtomicBool::new(false);
 const NAME: &str = "counters";
 const COUNT: Workload = Workload { name: "counters/count", writes: Writes::Increment, is_linearizable: true };
