@@ -5,6 +5,7 @@ use std::io::{self, ErrorKind, Read};
 use std::path::Path;
 use std::time::Duration;
 
+use quorate::core::NodeId;
 use quorate_life_cycle::Load;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
@@ -70,8 +71,11 @@ async fn go_through_events(deployment: &mut Deployment<'_>, load: &Load, report:
 
     deployment.roll(|deployment, node| deployment.nodes[node].release = "new").await?;
     // This waits until the autopilot has removed the lost node.
-    let is_upgraded =
-        |text: &str| values(text, "quorate_raft_application_version").any(|version| version == 1.0);
+    let group = format!("group=\"{}\"", NodeId::from_name("counters").get());
+    let is_upgraded = |text: &str| {
+        let mut lines = text.lines().filter(|line| line.contains(&group));
+        lines.any(|line| values(line, "quorate_raft_application_version").eq([1.0]))
+    };
     deployment.nodes[0].until("/metrics", is_upgraded).await?;
     report("upgraded");
 
