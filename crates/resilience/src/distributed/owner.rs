@@ -170,7 +170,7 @@ impl Owner {
         }
     }
 
-    /// Takes a bucket of a node that leaves. If a third node serves the key, that node is told to fetch the bucket.
+    /// Takes a bucket of a node that leaves. If a third node serves the key, this node asks it to fetch the bucket.
     fn inherit(&mut self, now: Time, leaving: NodeId, quota: Quota, usage: Usage) {
         self.buckets.merge(now, quota, usage);
         let successor = self.peers.successors(usage.key).find(|node| *node != leaving);

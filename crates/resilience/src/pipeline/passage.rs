@@ -263,7 +263,7 @@ impl Passage {
     }
 }
 
-/// What `gate` is told about a result that is not a failure. `ended` is [`Ended::Abandoned`] for an answer such as "not found".
+/// What `gate` records for a result that is not a failure. `ended` is [`Ended::Abandoned`] for an answer such as "not found".
 #[inline]
 pub(super) fn ending_of_answer(gate: &dyn Gate, ended: Ended) -> Ended {
     // Without those answers, a few failures would be all that a failure rate is made of.

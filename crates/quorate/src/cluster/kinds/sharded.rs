@@ -188,5 +188,5 @@ async fn restore(server: ManagedServer, backup: StagedBackup) {
     }
 }
 
-/// No server accepts this number, so a user who sets any valid number is told apart.
+/// No server accepts this number, so it differs from each number that a user can set.
 const REPLICAS_UNSET: usize = usize::MAX;
