@@ -72,7 +72,7 @@ async fn the_timers_of_a_local_node_leave_it_half_of_200_ms() {
 
 #[tokio::test(start_paused = true)]
 async fn each_member_can_call_each_member_including_itself() {
-    const WHO: Rpc<Duration, u64> = Rpc::new(ProtocolId::USER);
+    const WHO: Rpc<Duration, u64> = Rpc::named(ProtocolId::USER);
     let cluster = stores(3).await;
     for number in 0..3 {
         let id = cluster.node(number).node_id().get();

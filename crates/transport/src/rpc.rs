@@ -1,5 +1,7 @@
 //! Typed calls on top of [`Transport::call`].
 
+mod encoding;
+
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -11,22 +13,23 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
+use self::encoding::Encoding;
 use crate::{
-    Bincode, Body, CallError, Codec, CodecError, Handler, Incoming, Lane, Message, NodeIdentity, ProtocolId,
-    RegisterError, Registration, Status, StatusCode, Transport,
+    Body, CallError, CodecError, Handler, Incoming, Lane, Message, NodeIdentity, ProtocolId, RegisterError,
+    Registration, Status, StatusCode, Transport,
 };
 
 /// A typed request/response protocol: serde values in place of bytes, and an async closure as the server.
 ///
 /// ```
-/// # #[cfg(not(feature = "memory"))]
+/// # #[cfg(not(all(feature = "memory", feature = "self-describing")))]
 /// # fn main() {}
-/// # #[cfg(feature = "memory")]
+/// # #[cfg(all(feature = "memory", feature = "self-describing"))]
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// use quorate_transport::{ClusterId, MemoryNetwork, NodeId, ProtocolId, Rpc};
 ///
-/// const GREET: Rpc<String, String> = Rpc::new(ProtocolId::USER);
+/// const GREET: Rpc<String, String> = Rpc::named(ProtocolId::USER);
 ///
 /// let network = MemoryNetwork::new(ClusterId::new(1));
 /// let (client, server) = (network.join(NodeId::new(1)), network.join(NodeId::new(2)));
@@ -38,19 +41,19 @@ use crate::{
 ///
 /// For several operations, make the request an enum. For typed application errors, make the response a `Result`.
 ///
-/// Values are encoded with [`Bincode`], up to 16 MiB and the transport's [`body_max`](Transport::body_max). The
-/// encoding has no field names, so both sides need the same types. Appending enum variants is compatible: an older
-/// server rejects the new ones.
+/// Declare it with `Rpc::named`, of the feature `self-describing`, so that the types can change between releases. A value can have
+/// 128 levels of nesting, and up to 16 MiB and the transport's [`body_max`](Transport::body_max).
 #[doc(alias = "typed", alias = "service")]
 pub struct Rpc<Request, Response> {
     protocol: ProtocolId,
     lane: Lane,
     timeout: Duration,
+    encoding: Encoding,
     types: PhantomData<fn(Request) -> Response>,
 }
 
 impl<Request, Response> Rpc<Request, Response> {
-    /// Declares a protocol whose calls use the normal lane and time out after 10 s.
+    /// Declares a protocol that sends the names of fields and variants. Its calls use the normal lane and time out after 10 s.
     ///
     /// ```
     /// use std::time::Duration;
@@ -58,10 +61,35 @@ impl<Request, Response> Rpc<Request, Response> {
     ///
     /// // The client and the server share this declaration.
     /// const ADD: Rpc<(u32, u32), u64> =
-    ///     Rpc::new(ProtocolId::USER).within(Duration::from_secs(1));
+    ///     Rpc::named(ProtocolId::USER).within(Duration::from_secs(1));
     /// ```
+    ///
+    /// The two sides may run different releases, whose types differ as [`SelfDescribing`](crate::SelfDescribing) allows:
+    ///
+    /// - A server rejects a request with a variant that its type lacks. The call is then not done.
+    /// - Each side ignores the fields that its type lacks. If a server must not ignore a field, such as `dry_run`, add a variant instead.
+    /// - A response that the caller cannot read is [`RpcError::Response`].
+    #[cfg(feature = "self-describing")]
+    #[doc(alias("self-describing", "schema evolution"))]
+    pub const fn named(protocol: ProtocolId) -> Self {
+        Self { encoding: Encoding::SelfDescribing, ..Self::new(protocol) }
+    }
+
+    /// Like `named`, but encodes with [`Bincode`](crate::Bincode), which sends positions instead of names.
+    ///
+    /// Superseded by `named`. Both sides need the same types, or a server may take one variant for another. Only appending a variant
+    /// is safe. Types that need a self-describing format, such as `serde_json::Value`, do not decode.
+    ///
+    /// The two forms cannot call each other. To switch, give the named form another protocol ID. Serve both forms in one release, and
+    /// call the named form in the next.
     pub const fn new(protocol: ProtocolId) -> Self {
-        Self { protocol, lane: Lane::Normal, timeout: Duration::from_secs(10), types: PhantomData }
+        Self {
+            protocol,
+            lane: Lane::Normal,
+            timeout: Duration::from_secs(10),
+            encoding: Encoding::Bincode,
+            types: PhantomData,
+        }
     }
 
     /// Sends a request and waits for the response.
@@ -70,7 +98,10 @@ impl<Request, Response> Rpc<Request, Response> {
     /// use quorate_transport::error::RpcError;
     /// use quorate_transport::{NodeId, ProtocolId, Rpc, Transport};
     ///
-    /// const GREET: Rpc<String, String> = Rpc::new(ProtocolId::USER);
+    /// # #[cfg(not(feature = "self-describing"))]
+    /// # const GREET: Rpc<String, String> = Rpc::new(ProtocolId::USER);
+    /// # #[cfg(feature = "self-describing")]
+    /// const GREET: Rpc<String, String> = Rpc::named(ProtocolId::USER);
     ///
     /// async fn greet(transport: &dyn Transport) -> Result<String, RpcError> {
     ///     GREET.call(transport, NodeId::new(2), &"Ada".to_owned()).await
@@ -94,9 +125,9 @@ impl<Request, Response> Rpc<Request, Response> {
         Request: Serialize,
         Response: DeserializeOwned,
     {
-        let body = Bincode::default().encode_complete(request).map_err(RpcError::Request)?;
+        let body = self.encoding.encode(request).map_err(RpcError::Request)?;
         let message = Message::new(self.protocol, body).on_lane(self.lane).within(self.timeout);
-        Bincode::default().decode(&transport.call(to, message).await?).map_err(RpcError::Response)
+        self.encoding.decode(&transport.call(to, message).await?).map_err(RpcError::Response)
     }
 
     /// Answers requests with `handler` until the returned guard is dropped. The notes on [`Handler::on_call`] apply.
@@ -108,7 +139,10 @@ impl<Request, Response> Rpc<Request, Response> {
     /// use quorate_transport::error::RegisterError;
     /// use quorate_transport::{ProtocolId, Registration, Rpc, Transport};
     ///
-    /// const GREET: Rpc<String, String> = Rpc::new(ProtocolId::USER);
+    /// # #[cfg(not(feature = "self-describing"))]
+    /// # const GREET: Rpc<String, String> = Rpc::new(ProtocolId::USER);
+    /// # #[cfg(feature = "self-describing")]
+    /// const GREET: Rpc<String, String> = Rpc::named(ProtocolId::USER);
     ///
     /// /// Keep the registration: dropping it removes the handler.
     /// fn serve(transport: &dyn Transport) -> Result<Registration, RegisterError> {
@@ -130,7 +164,8 @@ impl<Request, Response> Rpc<Request, Response> {
         F: Fn(NodeIdentity, Request) -> Answer + Send + Sync + 'static,
         Answer: Future<Output = Result<Response, Status>> + Send,
     {
-        transport.register(self.protocol, Arc::new(Server { handler, types: self.types }))
+        transport
+            .register(self.protocol, Arc::new(Server { handler, encoding: self.encoding, types: self.types }))
     }
 
     /// Sets the timeout of each call. `Duration::MAX` means no limit.
@@ -189,6 +224,7 @@ impl RpcError {
 
 struct Server<F, Request, Response> {
     handler: F,
+    encoding: Encoding,
     types: PhantomData<fn(Request) -> Response>,
 }
 
@@ -201,13 +237,14 @@ where
     Answer: Future<Output = Result<Response, Status>> + Send,
 {
     async fn on_call(&self, from: NodeIdentity, call: Incoming) -> Result<Body, Status> {
-        let codec = Bincode::default();
-        let request = codec
+        let request = self
+            .encoding
             .decode(&call.body)
             .map_err(|error| Status::new(StatusCode::Rejected, format!("invalid request: {error}")))?;
         let response = (self.handler)(from, request).await?;
-        let body = codec
-            .encode_complete(&response)
+        let body = self
+            .encoding
+            .encode(&response)
             .map_err(|error| Status::new(StatusCode::Failed, format!("response not sent: {error}")))?;
         Ok(body.into())
     }

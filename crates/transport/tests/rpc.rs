@@ -31,3 +31,59 @@ async fn typed_calls_report_each_failure_with_its_outcome() {
         matches!(wrong_response, Err(error @ RpcError::Response(_)) if error.outcome() == Outcome::Unknown)
     );
 }
+
+#[cfg(feature = "self-describing")]
+mod named {
+    use serde::{Deserialize, Serialize};
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[derive(Serialize, Deserialize, Debug)]
+    enum Old {
+        Get { id: u8 },
+        Delete(u8),
+    }
+
+    #[derive(Serialize, Deserialize)]
+    enum New {
+        Get { trace: Option<u8>, id: u8 },
+        Preview(u8),
+        Delete(u8),
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_old_server_rejects_an_inserted_variant_and_handles_the_others() {
+        let network = MemoryNetwork::new(ClusterId::new(1));
+        let one = network.join(NodeId::new(1));
+        let two = network.join(TWO);
+        let old = Rpc::<Old, String>::named(ProtocolId::USER);
+        let _registration = old.serve(&two, async |_, request| Ok(format!("{request:?}")));
+
+        let new = Rpc::<New, String>::named(ProtocolId::USER);
+        assert_eq!(new.call(&one, TWO, &New::Delete(7)).await.unwrap(), "Delete(7)");
+        assert_eq!(new.call(&one, TWO, &New::Get { trace: Some(1), id: 7 }).await.unwrap(), "Get { id: 7 }");
+        let error = new.call(&one, TWO, &New::Preview(7)).await.unwrap_err();
+        assert_eq!(error.outcome(), Outcome::NotDone);
+        assert!(error.to_string().contains("`Preview`"), "{error}");
+
+        let positional = Rpc::<Old, String>::new(ProtocolId::USER).call(&one, TWO, &Old::Delete(7)).await;
+        assert_eq!(positional.unwrap_err().outcome(), Outcome::NotDone);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_json_value_is_carried_within_the_limits() {
+        const ECHO: Rpc<Value, Value> = Rpc::named(ProtocolId::USER);
+        let network = MemoryNetwork::new(ClusterId::new(1));
+        let one = network.join(NodeId::new(1));
+        let two = network.join(TWO);
+        let _registration = ECHO.serve(&two, async |_, value| Ok(value));
+
+        let value = json!({ "price": "9.99", "tags": [1, -2, 0.5, null] });
+        assert_eq!(ECHO.call(&one, TWO, &value).await, Ok(value));
+        let deep = (0..129).fold(json!(1), |inner, _| Value::Array(vec![inner]));
+        for value in [deep, json!("x".repeat(16 << 20))] {
+            assert!(matches!(ECHO.call(&one, TWO, &value).await, Err(RpcError::Request(_))));
+        }
+    }
+}

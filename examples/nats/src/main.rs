@@ -9,7 +9,7 @@ use quorate_transport::channel::Config;
 use quorate_transport::{ClusterId, NodeId, ProtocolId, Rpc, Transport};
 use tokio::time::timeout;
 
-const GREET: Rpc<String, String> = Rpc::new(ProtocolId::USER);
+const GREET: Rpc<String, String> = Rpc::named(ProtocolId::USER);
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {

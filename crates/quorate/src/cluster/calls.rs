@@ -21,7 +21,7 @@ impl Cluster {
     /// ```
     /// use quorate::transport::{ProtocolId, Rpc};
     ///
-    /// const GREET: Rpc<String, String> = Rpc::new(ProtocolId::USER);
+    /// const GREET: Rpc<String, String> = Rpc::named(ProtocolId::USER);
     ///
     /// async fn greet_all(cluster: &quorate::Cluster) -> Result<(), Box<dyn std::error::Error>> {
     ///     cluster.serve(GREET, async |_from, name| Ok(format!("hello, {name}")))?;
