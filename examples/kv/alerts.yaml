@@ -69,6 +69,19 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Delete keys, or raise the limit with quorate-admin limits."
+      - alert: QuorateJobOverdue
+        # Only the holder of a job's lock reports, and a failing job passes from node to node.
+        expr: max by (job, name) (max_over_time(quorate_kv_job_overdue[2m])) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A job's run hangs or keeps failing. The nodes' logs say which."
+      - alert: QuorateJobWarning
+        expr: max by (job, name) (quorate_kv_job_warning) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A job succeeds with a problem, such as an old backup that it cannot delete. The nodes' logs name it."
       - alert: QuorateBackupTooOld
         expr: min by (job) (quorate_cluster_backup_age_seconds) > 2 * max by (job) (quorate_cluster_backup_interval_seconds)
         for: 15m

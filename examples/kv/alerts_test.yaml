@@ -42,6 +42,19 @@ tests:
       - expr: count by (job) (ALERTS{alertstate="firing"})
         eval_time: 80m
         exp_samples: [{ labels: '{job="quorate-bad"}', value: 10 }]
+  # One job is late for a moment, and another stays overdue while it passes to a second node.
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_kv_job_overdue{job="quorate", instance="1", name="late"}', values: 0 1 0x20 }
+      - { series: 'quorate_kv_job_overdue{job="quorate", instance="1", name="hung"}', values: 1x4 0x16 }
+      - { series: 'quorate_kv_job_overdue{job="quorate", instance="2", name="hung"}', values: 0x4 1x16 }
+      - { series: 'quorate_kv_job_warning{job="quorate", instance="1", name="late"}', values: 1x20 }
+    promql_expr_test:
+      - expr: count by (alertname, name) (ALERTS{alertname=~"QuorateJob.*", alertstate="firing"})
+        eval_time: 7m
+        exp_samples:
+          - { labels: '{alertname="QuorateJobOverdue", name="hung"}', value: 1 }
+          - { labels: '{alertname="QuorateJobWarning", name="late"}', value: 1 }
   # The pods of one cluster disappear after 10 minutes, and those of the other after 30.
   - interval: 1m
     input_series:

@@ -35,6 +35,12 @@ pub struct Member {
     services: Arc<Services>,
 }
 
+/// How the state machine wakes the member's tasks.
+struct Signals {
+    next_expiry: watch::Receiver<Option<Expiry>>,
+    refusals: watch::Receiver<()>,
+}
+
 impl Member {
     /// Starts a member that keeps its data in memory. The arguments are those of [`Node::start`].
     ///
@@ -90,14 +96,13 @@ impl Member {
         config.manual_version_commit = true;
         #[cfg(feature = "metrics")]
         let store = store.with_metrics(&config);
-        let next_expiry = store.next_expiry();
+        let signals = Signals { next_expiry: store.next_expiry(), refusals: store.refusals() };
         let options = store.options;
         let node = Node::start(config, log, store, transport).await?;
         // After a restore, the revision must pass those that the restore has lost, before any client is served.
         let advanced =
             if options.has_monotonic_revisions { maintenance::advance_revision(&node).await } else { Ok(()) };
-        let member =
-            advanced.and_then(|()| Self::serve(&node, server, options, next_expiry, may_commit_version));
+        let member = advanced.and_then(|()| Self::serve(&node, server, options, signals, may_commit_version));
         if member.is_err() {
             node.shutdown().await;
         }
@@ -110,14 +115,16 @@ impl Member {
         node: &Node<Store>,
         server: ServerConfig,
         options: Options,
-        next_expiry: watch::Receiver<Option<Expiry>>,
+        signals: Signals,
         may_commit_version: bool,
     ) -> Result<Self, StartError> {
         let server = Server::start(node, server)?;
         let mut tasks = JoinSet::new();
         let maintenance = Arc::new(Maintenance::new(node.clone(), may_commit_version));
         // Moves the replicated clock when a lease is due to expire.
-        tasks.spawn(clock::run(node.clone(), next_expiry));
+        tasks.spawn(clock::run(node.clone(), signals.next_expiry));
+        let when_full = Arc::clone(&maintenance);
+        tasks.spawn(async move { when_full.admit_jobs_when_full(signals.refusals).await });
         if let Some(age) = options.history_age {
             let maintenance = Arc::clone(&maintenance);
             tasks.spawn(async move { maintenance.expire_history(age).await });

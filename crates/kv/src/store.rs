@@ -3,10 +3,12 @@
 //! From the top: `Machine` adapts it to Raft. `state`, `leases` and `reads` implement the commands and queries on the `rows` of
 //! one ordered map, `tables`. That map is a `buffer` in memory, alone or in front of a file (`disk`).
 
+mod ages;
 mod buffer;
 mod damage;
 #[cfg(feature = "redb")]
 pub(crate) mod disk;
+mod exemption;
 mod history;
 mod leases;
 #[cfg(feature = "metrics")]
@@ -35,6 +37,7 @@ use quorate_raft::state_machine::{
 use quorate_raft::{ApplyContext, StateMachine};
 use tokio::sync::{oneshot, watch};
 
+pub(crate) use self::ages::SAMPLES_PER_AGE;
 use self::damage::Damage;
 pub(crate) use self::leases::Expiry;
 use self::rows::Record;
@@ -73,6 +76,8 @@ struct Machine {
     /// How much data counts as cached.
     cache_bytes: u64,
     next_expiry: watch::Sender<Option<Expiry>>,
+    /// Changes each time that a command is refused because the store is full.
+    refusals: watch::Sender<()>,
     /// Asks the next commit to rewrite the file.
     rewrite: Mutex<Option<oneshot::Sender<Rewrite>>>,
     #[cfg(feature = "metrics")]
@@ -140,6 +145,7 @@ impl Store {
             is_at_known_path: false,
             cache_bytes: 0,
             next_expiry: watch::Sender::new(None),
+            refusals: watch::Sender::new(()),
             rewrite: Mutex::default(),
             #[cfg(feature = "metrics")]
             metrics: None,
@@ -163,8 +169,8 @@ impl Store {
     /// Keeps the history for `age`, and drops it soon after. [`Limits::history_bytes_max`](crate::Limits::history_bytes_max) still
     /// bounds it, so raise that to hold the writes of this time.
     ///
-    /// The leader's value counts, so set it on all members. A restart can keep revisions longer. It takes effect once no member
-    /// runs release 0.1.2, and none can go back afterwards.
+    /// The leader's value counts, so set it on all members. It takes effect once no member runs release 0.1.2, and none can go
+    /// back afterwards. In an upgraded cluster that has not committed the store's version 2, a restart keeps revisions longer.
     #[must_use]
     #[doc(alias("retention", "auto compaction", "periodic"))]
     pub fn with_history_age(mut self, age: Duration) -> Self {
@@ -204,6 +210,10 @@ impl Store {
     pub(crate) fn next_expiry(&self) -> watch::Receiver<Option<Expiry>> {
         self.machine.next_expiry.subscribe()
     }
+
+    pub(crate) fn refusals(&self) -> watch::Receiver<()> {
+        self.machine.refusals.subscribe()
+    }
 }
 
 impl Machine {
@@ -214,6 +224,9 @@ impl Machine {
             Command::Txn(txn) => state.transact(txn).map(Reply::Txn),
             Command::Batch(txns) => state.transact_each(txns).map(Reply::Batch),
             Command::Grant(ttl) => state.grant(ttl, context),
+            Command::ExemptTxn(txn) => state.transact_exempt(txn),
+            Command::ExemptGrant(ttl) => state.grant_exempt(ttl, context),
+            Command::SampleRevision(age) => Ok(Reply::Revision(state.sample_revision(age)?)),
             Command::Renew(lease) => state.renew(lease),
             Command::Inspect(lease) => state.inspect(lease),
             Command::Revoke(lease) => state.revoke(lease).map(|_| Reply::Done),
@@ -295,6 +308,9 @@ impl DiskStateMachine for Machine {
                 }
                 Err(refusal) => Reply::Refused(refusal),
             };
+            if matches!(reply, Reply::Refused(Refusal::Full { .. })) {
+                self.refusals.send_replace(());
+            }
             replies.push(StoreReply(reply));
             changes.extend(self.state.changes.drain(..).map(|change| (context.index(), change)));
         }
@@ -403,12 +419,13 @@ impl StateMachine for Store {
             Command::SetLimits(_)
                 | Command::ChangeLimits { .. }
                 | Command::Compact(_)
+                | Command::SampleRevision(_)
                 | Command::Advance { .. }
         )
     }
 
     fn application_version(&self) -> u32 {
-        APPLICATION_VERSION
+        VERSION_2
     }
 
     fn required_version(StoreCommand(command): &StoreCommand) -> u32 {
@@ -416,7 +433,8 @@ impl StateMachine for Store {
             Command::Compact(_)
             | Command::Advance { .. }
             | Command::ChangeLimits { .. }
-            | Command::Batch(_) => 1,
+            | Command::Batch(_) => VERSION_1,
+            Command::ExemptTxn(_) | Command::ExemptGrant(_) | Command::SampleRevision(_) => VERSION_2,
             _ => 0,
         }
     }
@@ -500,8 +518,10 @@ impl fmt::Debug for Store {
     }
 }
 
-/// Adds `Command::Compact`, `Command::Advance`, `Command::ChangeLimits` and `Command::Batch`.
-pub(crate) const APPLICATION_VERSION: u32 = 1;
+/// The application version that adds `Command::Compact`, `Command::Advance`, `Command::ChangeLimits` and `Command::Batch`.
+pub(crate) const VERSION_1: u32 = 1;
+/// The application version that adds `Command::ExemptTxn`, `Command::ExemptGrant` and `Command::SampleRevision`.
+pub(crate) const VERSION_2: u32 = 2;
 
 #[cfg(test)]
 mod tests {

@@ -32,6 +32,23 @@ async fn the_history_is_kept_for_its_age_and_no_longer() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_history_expires_although_the_members_restart_more_often_than_its_age() {
+    let mut cluster = KvCluster::formed().await;
+    cluster.store = || Store::in_memory().with_history_age(60 * SECOND);
+    let kv = cluster.client(100);
+    kv.put("a", "").await.unwrap();
+    let last = kv.put("a", "").await.unwrap();
+    for round in 1..=6 {
+        cluster.outage(SECOND).await;
+        sleep(20 * SECOND).await;
+        if round == 2 {
+            assert_eq!(kv.usage().await.unwrap().oldest_revision, 1);
+        }
+    }
+    assert_eq!(kv.usage().await.unwrap().oldest_revision, last);
+}
+
+#[tokio::test(start_paused = true)]
 async fn reclaiming_space_shrinks_the_file_and_keeps_the_data() {
     let directory = tempfile::tempdir().unwrap();
     let length = || directory.path().join("store.redb").metadata().unwrap().len();

@@ -1,11 +1,13 @@
 //! Singletons and interval jobs.
 
 use std::future::pending;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use quorate_kv::lock::job::{Job, JobEvent, Run, Runner};
-use quorate_kv::{Handle, Op, Txn};
+use quorate_kv::{Error, Handle, Op, Txn};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::{KvCluster, SECOND};
@@ -154,10 +156,103 @@ async fn a_runner_refuses_bad_settings_and_stops_with_its_member() {
     assert_eq!(field(Job::singleton("", |_| pending())), "name");
     assert_eq!(field(Job::every("job", Duration::ZERO, |_| pending())), "interval");
     assert_eq!(field(Job::singleton("job", |_| pending()).with_ttl(Duration::MAX)), "ttl");
+    assert_eq!(field(Job::singleton("job", |_| pending()).with_timeout(Duration::ZERO)), "timeout");
 
     let runner = Job::singleton("job", |_| pending()).start(member).unwrap();
     sleep(SECOND).await;
     member.shutdown().await;
     let stop = timeout(MINUTE, runner.stopped()).await.unwrap();
     assert!(stop.to_string().contains("has stopped"), "{stop}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn jobs_start_and_keep_their_schedule_in_a_full_store() {
+    let mut cluster = KvCluster::formed().await;
+    let kv = cluster.client(99);
+    kv.put("ballast", vec![0; 400_000]).await.unwrap();
+    kv.set_bytes_max(1_000).await.unwrap();
+    let starts = Starts::default();
+    let runners = starts.runners(&mut cluster, Some(20 * SECOND), Duration::ZERO);
+    sleep(10 * SECOND).await;
+    runners[starts.last().process as usize].shutdown().await;
+    sleep(40 * SECOND).await;
+    assert_eq!(starts.numbers(), [1, 2, 3]);
+
+    assert!(matches!(kv.put("quorate/mine", "").await, Err(Error::Full { .. })));
+    assert!(matches!(kv.grant(MINUTE).await, Err(Error::Full { .. })));
+    assert!(matches!(kv.for_own_records().put("mine", "").await, Err(Error::Full { .. })));
+}
+
+#[tokio::test(start_paused = true)]
+async fn past_the_bound_of_the_exemption_a_run_is_reported_and_not_repeated() {
+    let mut cluster = KvCluster::formed().await;
+    let kv = cluster.client(99);
+    for part in 0..3 {
+        kv.put(format!("quorate/ballast/{part}"), vec![0; 400_000]).await.unwrap();
+    }
+    let starts = Starts::default();
+    let runners = starts.runners(&mut cluster, Some(20 * SECOND), 4 * SECOND);
+    sleep(2 * SECOND).await;
+    kv.set_bytes_max(1_000).await.unwrap();
+    sleep(10 * SECOND).await;
+    let reason = runners[starts.last().process as usize].health().unwrap_err().to_string();
+    assert!(reason.contains("cannot record a successful run"), "{reason}");
+    assert_eq!(starts.numbers(), [1]);
+    sleep(20 * SECOND).await;
+    assert_eq!(starts.numbers(), [1, 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_run_that_hangs_is_overdue_through_a_restart_and_ends_at_a_timeout() {
+    let mut cluster = KvCluster::formed().await;
+    let kv = cluster.client(100);
+    let hangs = Job::every("job", 20 * SECOND, |_| pending());
+    let first = hangs.clone().start(&kv).unwrap();
+    sleep(15 * SECOND).await;
+    assert_eq!(first.health(), Ok(()));
+    first.shutdown().await;
+    let second = hangs.start(&kv).unwrap();
+    sleep(7 * SECOND).await;
+    assert_eq!(second.health().unwrap_err().to_string(), "the current run is overdue");
+    second.shutdown().await;
+
+    let has_hung = Arc::new(AtomicBool::new(false));
+    let hangs_once = Job::every("job", 20 * SECOND, move |_| {
+        let time = if has_hung.swap(true, Ordering::Relaxed) { Duration::ZERO } else { 60 * MINUTE };
+        sleep(time).map(Ok)
+    });
+    let third = hangs_once.with_timeout(5 * SECOND).start(&kv).unwrap();
+    sleep(5 * SECOND + SECOND / 2).await;
+    assert!(third.status().is_overdue);
+    assert_eq!(third.status().failure.unwrap(), "the run was cancelled after its timeout of 5s");
+    sleep(2 * SECOND).await;
+    assert_eq!(third.health(), Ok(()));
+    assert_eq!(third.status().last_success.unwrap().number, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_deploys_the_next_run_follows_from_the_last_run_and_the_new_interval() {
+    for (old, new, was_run_by_0_1_4) in [(300, 70, false), (20, 70, false), (300, 70, true)] {
+        let mut cluster = KvCluster::formed().await;
+        let kv = cluster.client(100);
+        let starts = Starts::default();
+        let deploy = async |interval: u32, seconds: u32| {
+            let starts = starts.clone();
+            let task = move |run| starts.clone().work(0, run, Duration::ZERO);
+            let runner = Job::every("job", interval * SECOND, task).start(&kv).unwrap();
+            sleep(seconds * SECOND).await;
+            runner.shutdown().await;
+        };
+        deploy(old, 10).await;
+        if was_run_by_0_1_4 {
+            kv.delete("quorate/jobs/last/job").await.unwrap();
+        }
+        for _ in 0..4 {
+            deploy(new, 35).await;
+        }
+        let all = starts.all();
+        // That release stores no time, so the new interval counts from the first deploy.
+        let first_gap = if was_run_by_0_1_4 { 80 } else { 70 };
+        assert!((all[1].at - all[0].at).abs_diff(first_gap * SECOND) < SECOND, "from {old} s");
+    }
 }

@@ -43,7 +43,9 @@ use crate::{Condition, Entry, Error, Keys, LeaseId, Limits, Op, Revision, Scan, 
 pub struct Kv {
     pub(crate) client: Client<Store>,
     pub(crate) consistency: Consistency,
-    is_batching: bool,
+    pub(super) is_batching: bool,
+    /// Whether it writes the records of jobs, which a full store takes too.
+    pub(super) is_exempt: bool,
     gets: Arc<Batcher>,
     puts: Arc<Batcher>,
     /// The leases of the dropped locks whose release has not ended.
@@ -81,6 +83,7 @@ impl Kv {
             client,
             consistency: Consistency::Linearizable,
             is_batching: false,
+            is_exempt: false,
             gets,
             puts,
             releases: tokio::sync::watch::Sender::default(),
@@ -511,6 +514,8 @@ impl Kv {
         accepted(match command {
             // A renewal must not queue behind this client's writes, or load would expire its leases.
             Command::Renew(_) => self.client.propose_urgent(StoreCommand(command)).await?,
+            // Boxed, to keep the future of other calls small.
+            _ if self.is_exempt => Box::pin(self.propose_exempt(command)).await?,
             _ => self.client.propose(StoreCommand(command)).await?,
         })
     }

@@ -7,10 +7,11 @@ use std::time::Duration;
 use quorate_raft::error::StartError;
 use quorate_raft::status::{RoleKind, Status};
 use quorate_raft::{Handle, Node};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use crate::store::APPLICATION_VERSION;
-use crate::types::message::{Command, StoreCommand};
+use crate::store::{SAMPLES_PER_AGE, VERSION_1, VERSION_2};
+use crate::types::message::{Command, Reply, StoreCommand, StoreReply};
 use crate::{Revision, Store};
 
 #[derive(Debug)]
@@ -27,19 +28,51 @@ impl Maintenance {
 
     /// Drops the history that is older than `age`, while this member leads.
     ///
-    /// Revisions carry no time. Each member samples its revision regularly, so that a new leader also knows their ages.
+    /// Revisions carry no time, so the leader has the store sample them. Each member also keeps samples in memory, which serve a
+    /// cluster that has not committed version 2.
     pub(super) async fn expire_history(&self, age: Duration) {
+        let started = Instant::now();
+        let interval = (age / SAMPLES_PER_AGE).min(SAMPLE_INTERVAL_MAX);
         let mut samples = VecDeque::new();
         loop {
-            sleep((age / SAMPLES_PER_AGE).clamp(SAMPLE_INTERVAL_MIN, SAMPLE_INTERVAL_MAX)).await;
+            // The first pauses are short, so that a member that restarts often still takes samples.
+            sleep(interval.min(started.elapsed()).max(SAMPLE_INTERVAL_MIN)).await;
             let Ok(usage) = self.node.local(Store::usage).await else { continue };
             samples.push_back((Instant::now(), usage.revision));
             let expired = samples.partition_point(|(at, _)| at.elapsed() >= age);
             let before = samples.drain(..expired).next_back().map_or(0, |(_, revision)| revision);
-            if before > usage.oldest_revision && self.node.status().role == RoleKind::Leader {
+            if self.node.status().role != RoleKind::Leader || usage.oldest_revision >= usage.revision {
+                continue;
+            }
+            let before = before.max(self.sample_revision(age).await.unwrap_or(0));
+            if before > usage.oldest_revision {
                 if let Err(error) = self.compact(before).await {
                     tracing::warn!(node = %self.node.id(), %error, "the history is not dropped by age yet");
                 }
+            }
+        }
+    }
+
+    /// The revision that was current `age` ago, by the store's samples. After a failure, the next sample makes up for this one.
+    async fn sample_revision(&self, age: Duration) -> Option<Revision> {
+        if self.node.status().application_version < VERSION_2 {
+            return None;
+        }
+        match self.node.propose(StoreCommand(Command::SampleRevision(age))).await {
+            Ok(StoreReply(Reply::Revision(revision))) => Some(revision),
+            _ => None,
+        }
+    }
+
+    /// Commits version 2 when the store is full, because jobs then need it.
+    pub(super) async fn admit_jobs_when_full(&self, mut refusals: watch::Receiver<()>) {
+        while refusals.changed().await.is_ok() {
+            if self.node.status().role != RoleKind::Leader {
+                continue;
+            }
+            if let Err(error) = self.commit_version(VERSION_2).await {
+                tracing::warn!(node = %self.node.id(), %error, "the store is full, and cannot exempt the records of jobs yet");
+                sleep(RETRY_PAUSE).await;
             }
         }
     }
@@ -63,17 +96,18 @@ impl Maintenance {
     async fn set_history_bytes_max(&self, bytes: u64) -> io::Result<()> {
         let usage = self.node.read(Store::usage).await.map_err(io::Error::other)?;
         if usage.limits.history_bytes_max != bytes {
-            self.commit_version().await?;
+            self.commit_version(VERSION_1).await?;
             let command = Command::ChangeLimits { bytes_max: None, history_bytes_max: Some(bytes) };
             self.node.propose(StoreCommand(command)).await.map_err(io::Error::other)?;
         }
         Ok(())
     }
 
-    /// Commits the store's application version. Call it only when a command needs that version, so that other clusters can still go back to release 0.1.2.
-    async fn commit_version(&self) -> io::Result<()> {
-        if self.may_commit_version && self.node.status().application_version < APPLICATION_VERSION {
-            self.node.commit_version(APPLICATION_VERSION).await.map_err(io::Error::other)?;
+    /// Commits an application version. Call it only when a command needs that version, so that other clusters can still go back to
+    /// the release before it.
+    async fn commit_version(&self, version: u32) -> io::Result<()> {
+        if self.may_commit_version && self.node.status().application_version < version {
+            self.node.commit_version(version).await.map_err(io::Error::other)?;
         }
         Ok(())
     }
@@ -102,7 +136,7 @@ impl Maintenance {
 
     /// Drops the history that precedes `before` or is over its limit, in steps that let other writes pass.
     async fn compact(&self, before: Revision) -> io::Result<()> {
-        self.commit_version().await?;
+        self.commit_version(VERSION_1).await?;
         let mut bytes = u64::MAX;
         loop {
             self.node.propose(StoreCommand(Command::Compact(before))).await.map_err(io::Error::other)?;
@@ -141,7 +175,7 @@ pub(super) async fn advance_revision(node: &Node<Store>) -> Result<(), StartErro
 }
 
 async fn try_advance(node: &Node<Store>, recovery: u64) -> io::Result<()> {
-    node.commit_version(APPLICATION_VERSION).await.map_err(io::Error::other)?;
+    node.commit_version(VERSION_1).await.map_err(io::Error::other)?;
     // The option is new to a member that has served, and the holders of its leases are alive.
     let keeps_leases = node.had_served_since_recovery().await.map_err(io::Error::other)?;
     node.propose(StoreCommand(Command::Advance { recovery, keeps_leases }))
@@ -150,7 +184,6 @@ async fn try_advance(node: &Node<Store>, recovery: u64) -> io::Result<()> {
         .map_err(io::Error::other)
 }
 
-const SAMPLES_PER_AGE: u32 = 16;
 const SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(100);
 const SAMPLE_INTERVAL_MAX: Duration = Duration::from_secs(24 * 3600);
 const ADVANCE_RETRY_PAUSE: Duration = Duration::from_millis(100);

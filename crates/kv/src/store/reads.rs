@@ -33,6 +33,7 @@ impl State {
                 self.originals(&keys, from, revision, has_values).map(Reply::Replacements)
             }
             Query::Leases(first) => self.list_leases(first),
+            Query::Clock => Ok(Reply::Clock(self.now)),
             Query::Usage => Ok(Reply::Usage(self.visible_usage())),
         }
     }

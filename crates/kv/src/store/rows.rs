@@ -24,6 +24,8 @@ pub(super) const LEASES: u8 = b'l';
 pub(super) const META: &[u8] = b"m";
 /// The last [`Advance`].
 pub(super) const ADVANCED: &[u8] = b"r";
+/// The [samples](super::ages) of the revision, oldest first.
+pub(super) const SAMPLES: &[u8] = b"s";
 /// Above the key of any row.
 pub(super) const END: &[u8] = &[u8::MAX];
 

@@ -35,6 +35,8 @@ pub(super) struct State {
     pub(super) tombstones: Tombstones,
     /// The rows that the open revision has left without a live key.
     cleared: Vec<Span>,
+    /// Whether the current command may grow a full store.
+    pub(super) is_exempt: bool,
 }
 
 /// A change, as the store holds it. It becomes an event only for a watch.
@@ -59,6 +61,7 @@ impl State {
             changes: Vec::new(),
             tombstones: Tombstones::default(),
             cleared: Vec::new(),
+            is_exempt: false,
         }
     }
 
@@ -106,7 +109,7 @@ impl State {
         let bytes = self.usage.bytes;
         let max = self.usage.limits.bytes_max;
         // A store that is over its limit still takes the writes that do not grow it, so that keys can be deleted.
-        if result.is_ok() && bytes > max && bytes > before.bytes {
+        if result.is_ok() && bytes > max && bytes > before.bytes && !self.is_exempt {
             result = Err(Refusal::Full { bytes, max });
         }
         if result.is_err() {

@@ -40,12 +40,19 @@ pub(crate) enum Command {
     },
     /// Transactions that [put one small value](Txn::is_small_put), each in a revision of its own.
     Batch(Packed),
+    /// A job's `Txn`, which a full store [takes too](crate::manual::operations#capacity).
+    ExemptTxn(Txn),
+    /// A job's `Grant`, likewise.
+    ExemptGrant(Duration),
+    /// Notes the current revision, and asks which revision was current this long ago.
+    SampleRevision(Duration),
 }
 
 wire_enum!(Command {
     0 => Txn(txn), 1 => Grant(ttl), 2 => Renew(lease), 3 => Inspect(lease), 4 => Revoke(lease), 5 => SetLimits(limits),
     6 => Tick, 7 => Compact(before), 8 => Advance { recovery, keeps_leases },
-    9 => ChangeLimits { bytes_max, history_bytes_max }, 10 => Batch(txns),
+    9 => ChangeLimits { bytes_max, history_bytes_max }, 10 => Batch(txns), 11 => ExemptTxn(txn), 12 => ExemptGrant(ttl),
+    13 => SampleRevision(age),
 });
 
 #[derive(Clone, PartialEq, Debug)]
@@ -87,12 +94,14 @@ pub(crate) enum Query {
     Batch(Packed),
     /// The leases from this ID on. Release 0.1.3 does not know it.
     Leases(LeaseId),
+    /// The replicated clock at the last command. Release 0.1.4 does not know it.
+    Clock,
 }
 
 wire_enum!(Query {
     0 => Get(key), 1 => Range { keys, revision, limit }, 2 => History { keys, from }, 3 => Usage,
     4 => Scan { keys, revision, limit, has_values, put_by }, 5 => Replacements { keys, from },
-    6 => Originals { keys, from, revision, has_values }, 7 => Batch(keys), 8 => Leases(first),
+    6 => Originals { keys, from, revision, has_values }, 7 => Batch(keys), 8 => Leases(first), 9 => Clock,
 });
 
 #[derive(Clone, PartialEq, Debug)]
@@ -169,6 +178,8 @@ pub(crate) enum Reply {
         leases: Vec<LeaseInfo>,
         next: Option<LeaseId>,
     },
+    Clock(Duration),
+    Revision(Revision),
 }
 
 wire_enum!(Reply {
@@ -184,6 +195,8 @@ wire_enum!(Reply {
     9 => Replacements(page),
     10 => Batch(replies),
     11 => Leases { leases, next },
+    12 => Clock(time),
+    13 => Revision(revision),
 });
 
 #[derive(Clone, PartialEq, Debug)]
@@ -318,7 +331,7 @@ mod tests {
         }
 
         #[test]
-        fn arbitrary_bytes_do_not_panic(rest in proptest::collection::vec(prop_oneof![0..12u8, any::<u8>()], 0..40)) {
+        fn arbitrary_bytes_do_not_panic(rest in proptest::collection::vec(prop_oneof![0..14u8, any::<u8>()], 0..40)) {
             let bytes = Bytes::from([&[1][..], &rest].concat());
             let _ = (wire::decode::<Command>(bytes.clone()), wire::decode::<Query>(bytes.clone()));
             prop_assert!(Packed(bytes.clone()).items().map(|item| 1 + item.len()).sum::<usize>() <= bytes.len());
@@ -354,6 +367,9 @@ mod tests {
         frozen(Event::Change(change(None)), b"\x01\0\0\x01k\x04");
         frozen(Event::Progress(300), b"\x01\x01\xac\x02");
 
+        frozen(Query::Clock, b"\x01\x09");
+        frozen(Reply::Clock(Duration::from_nanos(7)), b"\x01\x0c\x07");
+        frozen(Reply::Revision(7), b"\x01\x0d\x07");
         frozen(Query::Leases(5.into()), b"\x01\x08\x05");
         let ttl = Duration::from_nanos(7);
         let remaining = Duration::from_nanos(6);

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kv::lock::job::Job;
 use kv::raft::client::Queryable;
 use kv::raft::state_machine::Command;
 use kv::raft::{Node, StateMachine, storage::Memory};
@@ -125,4 +126,10 @@ async fn members_of_both_releases_answer_alike_and_exchange_snapshots() {
             "{refusal}"
         );
     }
+
+    // The upgraded cluster commits version 2 by itself when a job meets the store's limit.
+    kv.set_limits(Limits::default().with_bytes_max(1)).await.unwrap();
+    let runner = Job::every("job", Duration::from_secs(60), |_| async { Ok(()) }).start(&kv).unwrap();
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    assert_eq!(runner.status().last_success.map(|success| success.number), Some(1));
 }

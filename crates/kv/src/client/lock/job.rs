@@ -17,7 +17,9 @@
 //! fn start(kv: &Kv) -> Result<Runner, quorate_kv::handle::InvalidConfig> {
 //!     let store = kv.clone();
 //!     let hour = Duration::from_secs(3600);
-//!     Job::every("report", hour, move |run| report(store.clone(), run)).start(kv)
+//!     Job::every("report", hour, move |run| report(store.clone(), run))
+//!         .with_timeout(Duration::from_secs(600))
+//!         .start(kv)
 //! }
 //! ```
 //!
@@ -40,27 +42,35 @@
 //! | A run of an interval job is cancelled, fails or crashes. | The next holder repeats the run, with the same [number](Run::number). |
 //! | No process runs for several intervals. | There is one run, not one for each missed interval. |
 //! | A run takes longer than the interval. | The next run starts when that run has ended. |
+//! | A run takes longer than the job's [timeout](Job::with_timeout). | It is cancelled, and counts as failed. |
+//! | The store is full. | Jobs go on, because their records are [exempt from the limit](crate::manual::operations#capacity). A task's own writes are not. |
 //!
 //! A process can crash after its task has succeeded and before it has recorded that. Each run therefore happens at least once.
 //! Use the run's number as an idempotency key.
 //!
+//! A run is *overdue* if it has not succeeded within the job's timeout after it was due. Without a timeout, it has one interval. That
+//! time goes on through repeats and restarts. The holder of the lock reports an overdue run in its [`JobStatus`], in its health and in
+//! the metric `quorate_kv_job_overdue`.
+//!
 //! # Keys
 //!
 //! A job keeps its lock and its schedule under `quorate/jobs/`. It does not use the wall clock, so it cannot run at a time of day.
-//! The schedule is a lease, so time during which the store has no leader may not count towards an interval.
+//! The schedule is on the store's replicated clock, so time during which the store has no leader may not count towards an interval.
 
+mod report;
 mod runner;
 mod schedule;
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use quorate_core::{Checkable, InvalidConfig};
 
-pub use self::runner::{JobEvent, JobStatus, Runner};
+pub use self::report::{JobEvent, JobStatus, Success};
+pub use self::runner::Runner;
 use crate::{Condition, Kv, Revision};
 
 /// What a job's task returns. `?` converts most errors to it.
@@ -76,6 +86,7 @@ pub struct Job {
     /// `None` for a singleton.
     interval: Option<Duration>,
     ttl: Duration,
+    timeout: Option<Duration>,
     task: Arc<dyn Fn(Run) -> BoxFuture<'static, TaskResult> + Send + Sync>,
 }
 
@@ -86,12 +97,19 @@ impl Job {
     where
         F: Future<Output = TaskResult> + Send + 'static,
     {
-        Self { name: name.into(), interval: None, ttl: TTL, task: Arc::new(move |run| task(run).boxed()) }
+        Self {
+            name: name.into(),
+            interval: None,
+            ttl: TTL,
+            timeout: None,
+            task: Arc::new(move |run| task(run).boxed()),
+        }
     }
 
     /// Runs `task` once for each `interval`, of 100 ms to 365 days, across all processes.
     ///
-    /// The first run starts at once. Each further run starts one interval after the start of the last successful run.
+    /// The first run starts at once. Each further run starts one interval after the start of the last successful run. That also
+    /// holds after a deploy that changes the interval.
     #[doc(alias("cron", "periodic", "schedule"))]
     pub fn every<F>(
         name: impl Into<String>,
@@ -111,11 +129,18 @@ impl Job {
         Self { ttl, ..self }
     }
 
+    /// Cancels a run that takes longer than `timeout`, of 100 ms to 365 days. The run then counts as failed, and is repeated.
+    ///
+    /// By default there is no timeout, so a run that hangs is only reported as [overdue](self#failures).
+    pub fn with_timeout(self, timeout: Duration) -> Self {
+        Self { timeout: Some(timeout), ..self }
+    }
+
     /// Makes this process compete for the job, until the runner is shut down or dropped.
     ///
     /// # Errors
     ///
-    /// The name, the interval or the time to live is out of range.
+    /// The name, the interval, the timeout or the time to live is out of range.
     ///
     /// # Panics
     ///
@@ -140,6 +165,9 @@ impl Checkable for Job {
         if let Some(interval) = self.interval {
             check_time("interval", interval)?;
         }
+        if let Some(timeout) = self.timeout {
+            check_time("timeout", timeout)?;
+        }
         check_time("ttl", self.ttl)
     }
 }
@@ -150,6 +178,7 @@ impl fmt::Debug for Job {
             .field("name", &self.name)
             .field("interval", &self.interval)
             .field("ttl", &self.ttl)
+            .field("timeout", &self.timeout)
             .finish_non_exhaustive()
     }
 }
@@ -160,6 +189,7 @@ pub struct Run {
     number: u64,
     token: Revision,
     is_held: Condition,
+    warning: Arc<OnceLock<String>>,
 }
 
 impl Run {
@@ -178,6 +208,12 @@ impl Run {
     /// The condition that guards a write to the job's store. It holds until the lock has passed on.
     pub fn is_held(&self) -> Condition {
         self.is_held.clone()
+    }
+
+    /// Reports a problem that does not fail the run. The first call counts. It is for the quorate crates.
+    #[doc(hidden)]
+    pub fn warn(&self, problem: String) {
+        self.warning.get_or_init(|| problem);
     }
 }
 

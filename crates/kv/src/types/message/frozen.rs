@@ -27,6 +27,9 @@ fn commands_are_frozen() {
         (Command::Advance { recovery: 9, keeps_leases: true }, "01 08 09 01"),
         (Command::ChangeLimits { bytes_max: Some(8), history_bytes_max: None }, "01 09 01 08 00"),
         (Command::ChangeLimits { bytes_max: None, history_bytes_max: Some(8) }, "01 09 00 01 08"),
+        (Command::ExemptTxn(Txn::new()), "01 0b 00 00 00"),
+        (Command::ExemptGrant(Duration::from_nanos(300)), "01 0c ac02"),
+        (Command::SampleRevision(Duration::from_nanos(300)), "01 0d ac02"),
     ]);
 }
 
@@ -118,6 +121,9 @@ const _: fn(Command, Query, Reply, Event) = |command, query, reply, event| {
         | Command::Compact(_)
         | Command::Advance { .. }
         | Command::ChangeLimits { .. }
+        | Command::ExemptTxn(_)
+        | Command::ExemptGrant(_)
+        | Command::SampleRevision(_)
         | Command::Batch(_) => {}
     }
     match query {
@@ -129,6 +135,7 @@ const _: fn(Command, Query, Reply, Event) = |command, query, reply, event| {
         | Query::Replacements { .. }
         | Query::Originals { .. }
         | Query::Leases(_)
+        | Query::Clock
         | Query::Batch(_) => {}
     }
     match reply {
@@ -142,6 +149,8 @@ const _: fn(Command, Query, Reply, Event) = |command, query, reply, event| {
         | Reply::Scan(_)
         | Reply::Replacements(_)
         | Reply::Leases { .. }
+        | Reply::Clock(_)
+        | Reply::Revision(_)
         | Reply::Batch(_) => {}
         Reply::Refused(refusal) => match refusal {
             Refusal::TooLarge { .. }

@@ -1,6 +1,7 @@
 //! Competes for a job's lock, and runs the task while it holds the lock.
 
 use std::fmt::Display;
+use std::future::pending;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
@@ -10,14 +11,15 @@ use futures_util::FutureExt;
 use futures_util::future::{Either, select};
 use quorate_core::Backoff;
 use quorate_driver::Handle;
-use quorate_driver::handle::{Events, Observer, Publisher, ShutdownSignal, Stop, Task, Unhealthy, Watch};
-use quorate_raft::client::{ClientError, Consistency};
-use tokio::time::{Instant, sleep, sleep_until};
+use quorate_driver::handle::{Events, Observer, ShutdownSignal, Stop, Task, Unhealthy, Watch};
+use quorate_raft::client::ClientError;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::schedule::NextRun;
+use super::report::{JobEvent, JobStatus, Reporter};
+use super::schedule::{EndedRun, NextRun, Schedule};
 use super::{Job, Run};
 use crate::lock::Lock;
-use crate::{Error, Kv, Revision};
+use crate::{Error, Kv};
 
 /// This process's part in a [`Job`]. It stops at [`Handle::shutdown`], or when all its clones have been dropped.
 ///
@@ -25,41 +27,19 @@ use crate::{Error, Kv, Revision};
 /// replaced by another cluster.
 #[derive(Clone, Debug)]
 pub struct Runner {
+    name: Arc<str>,
     observer: Observer<JobStatus, JobEvent>,
     task: Arc<Task>,
 }
 
-/// The state of a [`Runner`].
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
-pub struct JobStatus {
-    /// The fencing token, while this process holds the job's lock.
-    pub token: Option<Revision>,
-    /// The failure after which the runner is pausing.
-    pub failure: Option<String>,
-}
-
-/// What happened to a [`Job`] in this process.
-#[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
-pub enum JobEvent {
-    /// This process has got the lock, with this fencing token.
-    Acquired(Revision),
-    /// The run with this [number](Run::number) has succeeded. An interval job has also recorded it.
-    Succeeded(u64),
-    /// The task, or a call to the store, has failed.
-    Failed(String),
-    /// The lock may pass to another process, so the task was cancelled.
-    Lost,
-}
-
 impl Runner {
     pub(super) fn spawn(kv: &Kv, job: Job) -> Self {
-        let kv = kv.with_consistency(Consistency::Linearizable);
-        let publisher = Publisher::new(JobStatus::default());
-        let observer = publisher.observer();
+        let kv = kv.for_own_records();
+        let name = job.name.as_str().into();
+        let reporter = Reporter::new(&job.name);
+        let observer = reporter.observer();
         let task = Task::spawn(|shutdown| async move {
-            let worker = Worker { kv, job, publisher, shutdown };
+            let worker = Worker { kv, job, reporter, shutdown };
             let result = worker.compete().await;
             if let Err(error) = &result {
                 tracing::error!(job = worker.job.name, %error, "this process no longer runs the job");
@@ -67,7 +47,12 @@ impl Runner {
             worker.kv.locks_released().await;
             result
         });
-        Self { observer, task: Arc::new(task) }
+        Self { name, observer, task: Arc::new(task) }
+    }
+
+    /// The job's name.
+    pub fn name(&self) -> &str {
+        &self.name
     }
 }
 
@@ -88,10 +73,15 @@ impl Handle for Runner {
         self.observer.events()
     }
 
-    /// Fails during the pause after a failure. A runner that waits for the lock is healthy.
+    /// Fails during the pause after a failure, and while a run is [overdue](super#failures). A runner that waits for the lock is healthy.
     fn health(&self) -> Result<(), Unhealthy> {
         self.task.health()?;
-        self.status().failure.map_or(Ok(()), |failure| Err(Unhealthy::new(failure)))
+        let status = self.status();
+        match status.failure {
+            Some(failure) => Err(Unhealthy::new(failure)),
+            None if status.is_overdue => Err(Unhealthy::new("the current run is overdue")),
+            None => Ok(()),
+        }
     }
 
     async fn shutdown(&self) -> Stop {
@@ -106,7 +96,7 @@ impl Handle for Runner {
 struct Worker {
     kv: Kv,
     job: Job,
-    publisher: Publisher<JobStatus, JobEvent>,
+    reporter: Reporter,
     shutdown: ShutdownSignal,
 }
 
@@ -142,9 +132,7 @@ impl Worker {
     }
 
     async fn hold(&self, lock: Lock, backoff: &mut Backoff) {
-        tracing::info!(job = self.job.name, token = lock.token(), "this process runs the job");
-        self.publisher.set_status(JobStatus { token: Some(lock.token()), failure: None });
-        self.publisher.emit(JobEvent::Acquired(lock.token()));
+        self.reporter.acquired(lock.token());
         let work = async {
             match self.job.interval {
                 Some(interval) => self.run_each_interval(&lock, interval, backoff).await,
@@ -159,7 +147,7 @@ impl Worker {
         };
         // The pause keeps the lock, so a failing task is not retried at once by each other process.
         self.pause_after(end, backoff).await;
-        self.publisher.set_status(JobStatus::default());
+        self.reporter.released();
         // A lease outlasts an outage, and would block the next holder. At a shutdown, the drop releases the lock.
         let _ = self.unless_shutdown(lock.release_through_outages()).await;
     }
@@ -170,7 +158,7 @@ impl Worker {
         if started.elapsed() >= PAUSE_MAX {
             backoff.reset();
         }
-        result.inspect(|()| self.publisher.emit(JobEvent::Succeeded(0)))
+        result.inspect(|()| self.reporter.succeeded(None))
     }
 
     async fn run_each_interval(
@@ -179,61 +167,85 @@ impl Worker {
         interval: Duration,
         backoff: &mut Backoff,
     ) -> Result<(), End> {
-        let mut next =
-            self.unless_shutdown(NextRun::load(&self.kv, &self.job, interval)).await?.map_err(failed)?;
+        let schedule = Schedule { kv: &self.kv, job: &self.job, interval, lock };
+        let mut next = self.unless_shutdown(schedule.load()).await?.map_err(failed)?;
+        self.reporter.loaded(next.last_success);
         loop {
             self.unless_shutdown(sleep_until(next.due)).await?;
-            let number = next.number;
-            next = NextRun { number: number.saturating_add(1), due: Instant::now() + interval };
-            self.run_task(lock, number).await?;
+            let began = Instant::now();
+            self.run_watched(lock, next).await?;
+            let run = EndedRun { number: next.number, began, ended: Instant::now() };
+            next = schedule.after(run);
+            if self.record(&schedule, run, next.due, backoff).await? {
+                backoff.reset();
+                self.reporter.succeeded(next.last_success);
+            }
+        }
+    }
 
+    /// Records a successful run. Returns `false` if the store has refused that until `next_due`.
+    async fn record(
+        &self,
+        schedule: &Schedule<'_>,
+        run: EndedRun,
+        next_due: Instant,
+        backoff: &mut Backoff,
+    ) -> Result<bool, End> {
+        loop {
             // A run that is not recorded is repeated, so a shutdown waits for the record.
             let patience = self.shutdown.requested().then(|()| sleep(RECORD_WAIT_MAX));
-            let saved = unless(patience, next.save(&self.kv, &self.job, lock)).await.ok_or(End::Shutdown)?;
-            if !saved.map_err(failed)? {
-                return Err(End::Lost);
+            let full = match unless(patience, schedule.save(run)).await.ok_or(End::Shutdown)? {
+                Ok(true) => return Ok(true),
+                Ok(false) => return Err(End::Lost),
+                Err(full @ Error::Full { .. }) => full,
+                Err(error) => return Err(failed(error)),
+            };
+            // Giving the lock up would repeat the run, so this process keeps the schedule until the store takes a record.
+            self.reporter.failed(format!("cannot record a successful run: {full}"));
+            self.unless_shutdown(sleep_until(next_due.min(Instant::now() + backoff.next_pause()))).await?;
+            self.reporter.resumed();
+            if Instant::now() >= next_due {
+                return Ok(false);
             }
-            backoff.reset();
-            self.publisher.emit(JobEvent::Succeeded(number));
         }
+    }
+
+    /// Runs the task, and reports when its run becomes overdue.
+    async fn run_watched(&self, lock: &Lock, run: NextRun) -> Result<(), End> {
+        let watch = async {
+            sleep_until(run.overdue).await;
+            self.reporter.overdue(run.number);
+            pending::<()>().await;
+        };
+        unless(watch, self.run_task(lock, run.number)).await.expect("the watch never ends")
     }
 
     async fn run_task(&self, lock: &Lock, number: u64) -> Result<(), End> {
         // After a pause of the process, the run's timer may fire before that of the lease.
         lock.lease().health().map_err(|_| End::Lost)?;
-        let run = Run { number, token: lock.token(), is_held: lock.is_held() };
+        let run = Run { number, token: lock.token(), is_held: lock.is_held(), warning: Arc::default() };
+        let warning = Arc::clone(&run.warning);
         let task = AssertUnwindSafe(async { (self.job.task)(run).await }).catch_unwind();
-        match self.unless_shutdown(task).await? {
-            Ok(result) => result.map_err(failed),
-            Err(panic) => Err(failed(Stop::from_panic(&*panic))),
+        let limit = self.job.timeout.unwrap_or(Duration::MAX);
+        match self.unless_shutdown(timeout(limit, task)).await? {
+            Ok(Ok(result)) => result.map_err(failed)?,
+            Ok(Err(panic)) => return Err(failed(Stop::from_panic(&*panic))),
+            Err(_) => return Err(failed(format!("the run was cancelled after its timeout of {limit:?}"))),
         }
+        self.reporter.returned(warning.get().cloned());
+        Ok(())
     }
 
     /// Reports why the task has ended, and pauses if the task itself has ended it.
     async fn pause_after(&self, end: End, backoff: &mut Backoff) {
         match end {
             End::Shutdown => return,
-            End::Lost => {
-                tracing::warn!(job = self.job.name, "the job's lock is lost, so its task was cancelled");
-                return self.publisher.emit(JobEvent::Lost);
-            }
+            End::Lost => return self.reporter.lost(),
             End::Returned => {}
-            End::Failed(failure) => {
-                tracing::warn!(job = self.job.name, failure, "the job has failed, and will be tried again");
-                self.set_failure(Some(failure.clone()));
-                self.publisher.emit(JobEvent::Failed(failure));
-            }
+            End::Failed(failure) => self.reporter.failed(failure),
         }
         let _ = self.unless_shutdown(sleep(backoff.next_pause())).await;
-        self.set_failure(None);
-    }
-
-    fn set_failure(&self, failure: Option<String>) {
-        self.publisher.update_status(|status| {
-            let has_changed = status.failure != failure;
-            status.failure = failure;
-            has_changed
-        });
+        self.reporter.resumed();
     }
 
     async fn unless_shutdown<T>(&self, work: impl Future<Output = T>) -> Result<T, End> {

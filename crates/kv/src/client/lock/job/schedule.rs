@@ -1,44 +1,87 @@
 //! What the store records about an interval job, so that the next holder of its lock continues the schedule.
 //!
-//! The key `runs` has the number of the last successful run, in decimal. The key `timer` is on a lease that ends when the next run is
-//! due. The lease makes the store's clock the only one that counts.
+//! | Key | Value |
+//! |---|---|
+//! | `runs` | the number of the last successful run, in decimal |
+//! | `last` | that run's [`Record`], with its times on the store's replicated clock |
+//! | `timer` | nothing, on a lease that ends when the next run is due. Release 0.1.4 has only this key and `runs`. |
 
-use std::time::Duration;
+use std::fmt;
+use std::time::{Duration, SystemTime};
 
+use quorate_raft::client::{ClientError, Consistency};
 use tokio::time::Instant;
 
-use super::{Job, LEASE_MIN};
+use super::{Job, LEASE_MIN, Success};
 use crate::lock::{Lock, through_outages};
+use crate::types::message::{Command, Query, Reply, unexpected};
 use crate::{Error, Kv, Op, Txn};
 
-/// The next run of an interval job.
+/// The schedule of an interval job, for the holder of its lock.
+pub(super) struct Schedule<'a> {
+    pub(super) kv: &'a Kv,
+    pub(super) job: &'a Job,
+    pub(super) interval: Duration,
+    pub(super) lock: &'a Lock,
+}
+
 #[derive(Clone, Copy, Debug)]
 pub(super) struct NextRun {
     pub(super) number: u64,
     pub(super) due: Instant,
+    pub(super) overdue: Instant,
+    pub(super) last_success: Option<Success>,
 }
 
-impl NextRun {
-    /// Only the holder of the job's lock may rely on the result.
-    pub(super) async fn load(kv: &Kv, job: &Job, interval: Duration) -> Result<Self, Error> {
-        let last = last_number(kv, job).await?;
-        let timer = through_outages(|| kv.get(job.key("timer"))).await?;
-        let mut remaining = Duration::ZERO;
-        if let Some(lease) = timer.and_then(|entry| entry.lease) {
-            match through_outages(|| kv.time_to_live(lease)).await {
-                // An earlier version of the program may have had a longer interval.
-                Ok(time) => remaining = time.min(interval),
-                Err(Error::LeaseNotFound(_)) => {}
-                Err(error) => return Err(error),
-            }
+/// A run that has succeeded in this process.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct EndedRun {
+    pub(super) number: u64,
+    pub(super) began: Instant,
+    pub(super) ended: Instant,
+}
+
+/// The last successful run. Before the first, it has the number 0 and the time at which the job first started.
+#[derive(Clone, Copy, PartialEq, Debug)]
+struct Record {
+    number: u64,
+    began: Duration,
+    ended: Duration,
+}
+
+impl Schedule<'_> {
+    pub(super) async fn load(&self) -> Result<NextRun, Error> {
+        let number = self.last_number().await?;
+        let stored = through_outages(|| self.kv.get(self.job.key("last"))).await?;
+        let Some(now) = through_outages(|| clock(self.kv)).await? else {
+            // Without the store's clock, this origin leaves room for any interval.
+            let record = self.record_from_timer(number, self.interval).await?;
+            return Ok(self.next_run(record, self.interval));
+        };
+        // A record with another number is out of date: release 0.1.4 has run the job since then.
+        let stored = stored.and_then(|entry| Record::parse(&entry.value));
+        if let Some(record) = stored.filter(|record| record.number == number) {
+            return Ok(self.next_run(record, now));
         }
-        Ok(Self { number: last.saturating_add(1), due: Instant::now() + remaining })
+        let record = self.record_from_timer(number, now).await?;
+        // Without a record, each restart would begin the wait again.
+        let put = Op::put(self.job.key("last"), record.to_string());
+        let write = Txn::new().when(self.lock.is_held()).then(put);
+        match through_outages(|| self.kv.txn(write.clone())).await {
+            Ok(_) | Err(Error::Full { .. }) => Ok(self.next_run(record, now)),
+            Err(error) => Err(error),
+        }
     }
 
-    /// Records that the run before this one has succeeded. Returns `false` if the lock has passed on.
-    pub(super) async fn save(self, kv: &Kv, job: &Job, lock: &Lock) -> Result<bool, Error> {
+    pub(super) fn after(&self, run: EndedRun) -> NextRun {
+        let now = run.began.elapsed();
+        self.next_run(Record::of(run, now), now)
+    }
+
+    /// Records a run. Returns `false` if the lock has passed on.
+    pub(super) async fn save(&self, run: EndedRun) -> Result<bool, Error> {
         loop {
-            match through_outages(|| self.try_save(kv, job, lock)).await {
+            match through_outages(|| self.try_save(run)).await {
                 // The timer has ended before its key was put, so the next attempt needs none.
                 Err(Error::LeaseNotFound(_)) => {}
                 result => return result,
@@ -46,24 +89,119 @@ impl NextRun {
         }
     }
 
-    async fn try_save(self, kv: &Kv, job: &Job, lock: &Lock) -> Result<bool, Error> {
-        let remaining = self.due.saturating_duration_since(Instant::now());
+    async fn try_save(&self, run: EndedRun) -> Result<bool, Error> {
+        let runs = Op::put(self.job.key("runs"), run.number.to_string());
+        let mut txn = Txn::new().when(self.lock.is_held()).then(runs);
+        if let Some(now) = clock(self.kv).await? {
+            txn = txn.then(Op::put(self.job.key("last"), Record::of(run, now).to_string()));
+        }
+        let remaining = self.interval.saturating_sub(run.began.elapsed());
         let timer = if remaining.is_zero() {
-            Op::delete(job.key("timer").as_str())
+            Op::delete(self.job.key("timer").as_str())
         } else {
-            Op::put_with_lease(job.key("timer"), "", kv.grant(remaining.max(LEASE_MIN)).await?)
+            Op::put_with_lease(self.job.key("timer"), "", self.kv.grant(remaining.max(LEASE_MIN)).await?)
         };
-        let runs = Op::put(job.key("runs"), (self.number - 1).to_string());
-        let saved = kv.txn(Txn::new().when(lock.is_held()).then(runs).then(timer)).await?;
-        Ok(saved.succeeded)
+        Ok(self.kv.txn(txn.then(timer)).await?.succeeded)
+    }
+
+    /// `now` is the present on the record's clock.
+    fn next_run(&self, last: Record, now: Duration) -> NextRun {
+        let has_run = last.number > 0;
+        let due = if has_run { last.ended.max(last.began + self.interval) } else { last.ended };
+        // A run is never due later than one interval from now, whatever the key holds.
+        let due = due.min(now + self.interval);
+        let overdue = due + self.job.timeout.unwrap_or(self.interval);
+        let mut last_success = None;
+        if has_run {
+            let began = SystemTime::now().checked_sub(now.saturating_sub(last.began));
+            last_success =
+                Some(Success { number: last.number, began: began.unwrap_or(SystemTime::UNIX_EPOCH) });
+        }
+        NextRun {
+            number: last.number.saturating_add(1),
+            due: Instant::now() + due.saturating_sub(now),
+            overdue: Instant::now() + overdue.saturating_sub(now),
+            last_success,
+        }
+    }
+
+    /// A record whose next run is due when the timer ends, for a job that is new or was last run by release 0.1.4.
+    async fn record_from_timer(&self, number: u64, now: Duration) -> Result<Record, Error> {
+        let timer = through_outages(|| self.kv.get(self.job.key("timer"))).await?;
+        let mut remaining = Duration::ZERO;
+        if let Some(lease) = timer.and_then(|entry| entry.lease) {
+            match through_outages(|| self.kv.time_to_live(lease)).await {
+                Ok(time) => remaining = time,
+                Err(Error::LeaseNotFound(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        // The timer may be that of a longer interval.
+        let elapsed = self.interval.saturating_sub(remaining);
+        Ok(Record { number, began: now.saturating_sub(elapsed), ended: now })
+    }
+
+    async fn last_number(&self) -> Result<u64, Error> {
+        let key = self.job.key("runs");
+        let Some(entry) = through_outages(|| self.kv.get(&key)).await? else { return Ok(0) };
+        let number = String::from_utf8_lossy(&entry.value).parse();
+        number.map_err(|_| {
+            Error::Codec(format!("the key {key} does not hold a number; delete it to start at run 1"))
+        })
     }
 }
 
-async fn last_number(kv: &Kv, job: &Job) -> Result<u64, Error> {
-    let key = job.key("runs");
-    let Some(entry) = through_outages(|| kv.get(&key)).await? else { return Ok(0) };
-    let number = String::from_utf8_lossy(&entry.value).parse();
-    number.map_err(|_| {
-        Error::Codec(format!("the key {key} does not hold a number; delete it to start at run 1"))
-    })
+impl Record {
+    /// `now` is the present on the record's clock.
+    fn of(run: EndedRun, now: Duration) -> Self {
+        let began = now.saturating_sub(run.began.elapsed());
+        Self { number: run.number, began, ended: now.saturating_sub(run.ended.elapsed()) }
+    }
+
+    /// It ignores further fields, so that a later release can add some.
+    fn parse(value: &[u8]) -> Option<Self> {
+        let mut fields = std::str::from_utf8(value).ok()?.split(' ');
+        let mut next = || fields.next()?.parse::<u64>().ok();
+        Some(Self {
+            number: next()?,
+            began: Duration::from_millis(next()?),
+            ended: Duration::from_millis(next()?),
+        })
+    }
+}
+
+/// Three decimal numbers. The times are in milliseconds.
+impl fmt::Display for Record {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {} {}", self.number, self.began.as_millis(), self.ended.as_millis())
+    }
+}
+
+/// Reads the store's replicated clock. A server of release 0.1.4 does not tell it.
+async fn clock(kv: &Kv) -> Result<Option<Duration>, Error> {
+    // The clock moves only with commands.
+    kv.propose(Command::Tick).await?;
+    match kv.query(Consistency::Linearizable, Query::Clock).await {
+        Ok(Reply::Clock(now)) => Ok(Some(now)),
+        Ok(other) => Err(unexpected(&other)),
+        Err(Error::Client(ClientError::Codec(_))) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn a_record_parses_to_itself_and_other_bytes_do_not_panic(number: u64, began: u64, ended: u64, other: Vec<u8>) {
+            let record = Record { number, began: Duration::from_millis(began), ended: Duration::from_millis(ended) };
+            prop_assert_eq!(record.to_string(), format!("{number} {began} {ended}"));
+            prop_assert_eq!(Record::parse(format!("{record} later").as_bytes()), Some(record));
+            let _ = Record::parse(&other);
+        }
+    }
 }
