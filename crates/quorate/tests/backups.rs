@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use quorate::cluster::{Backup, Backups, Cluster, Error, Handle, TestCluster};
+use quorate::kv::handle::Events;
 use quorate::kv::lock::job::JobEvent;
 use quorate::raft::recovery;
 
@@ -64,19 +65,17 @@ async fn failing_uploads_neither_pile_up_nor_push_older_backups_out() {
     };
     let backups = Backups::new(directory.path(), INTERVAL).keep(1).with_upload(upload);
     let mut events = cluster.node(0).schedule_backups(cluster.app(0), backups).unwrap().events();
-    let mut until =
-        async |event: JobEvent| soon(async { while events.next().await != Some(Ok(event.clone())) {} }).await;
-    until(JobEvent::Succeeded(1)).await;
+    until(&mut events, JobEvent::Succeeded(1)).await;
     let first = names(directory.path()).remove(0);
 
     is_down.store(true, Ordering::Relaxed);
     for _ in 0..3 {
-        until(JobEvent::Failed("cannot upload the backup: the bucket is down".to_owned())).await;
+        until(&mut events, JobEvent::Failed("cannot upload the backup: the bucket is down".to_owned())).await;
     }
     assert!(matches!(&names(directory.path())[..], [old, new] if *old == first && new.ends_with(".pending")));
 
     is_down.store(false, Ordering::Relaxed);
-    until(JobEvent::Succeeded(2)).await;
+    until(&mut events, JobEvent::Succeeded(2)).await;
     assert!(matches!(&names(directory.path())[..], [new] if *new > first && !new.ends_with(".pending")));
 }
 
@@ -114,4 +113,85 @@ async fn bad_settings_and_a_second_schedule_are_refused() {
     first.shutdown().await;
     schedule(good).unwrap();
     cluster.shutdown().await;
+}
+
+/// Waits for an event, and passes over the others.
+async fn until(runner_events: &mut Events<JobEvent>, event: JobEvent) {
+    soon(async { while runner_events.next().await != Some(Ok(event.clone())) {} }).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn backups_go_on_in_a_full_store_and_each_interval_keeps_one() {
+    let cluster = stores(1).await;
+    let directory = tempfile::tempdir().unwrap();
+    cluster.app(0).set_bytes_max(1).await.unwrap();
+    let backups = Backups::new(directory.path(), INTERVAL).keep(3);
+    let mut events = cluster.node(0).schedule_backups(cluster.app(0), backups).unwrap().events();
+    for number in 1..=3 {
+        until(&mut events, JobEvent::Succeeded(number)).await;
+        assert_eq!(names(directory.path()).len() as u64, number);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_repeated_run_replaces_only_its_own_backup() {
+    let cluster = stores(1).await;
+    let directory = tempfile::tempdir().unwrap();
+    let backups = Backups::new(directory.path(), INTERVAL).keep(3);
+    let back_up_until_run_3 = async || {
+        let runner = cluster.node(0).schedule_backups(cluster.app(0), backups.clone()).unwrap();
+        until(&mut runner.events(), JobEvent::Succeeded(3)).await;
+        runner.shutdown().await;
+        names(directory.path())
+    };
+    let before = back_up_until_run_3().await;
+    for _ in 0..3 {
+        // The store is as a crash before the run's record leaves it.
+        cluster.app(0).put("quorate/jobs/runs/quorate-backups", "2").await.unwrap();
+        let after = back_up_until_run_3().await;
+        assert_eq!(after[..2], before[..2]);
+        assert!(after.len() == 3 && after[2] > before[2], "{after:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_that_cannot_be_deleted_is_reported_and_stops_no_other() {
+    let cluster = stores(1).await;
+    let directory = tempfile::tempdir().unwrap();
+    let backups = Backups::new(directory.path(), INTERVAL).keep(1);
+    let runner = cluster.node(0).schedule_backups(cluster.app(0), backups).unwrap();
+    let mut events = runner.events();
+    until(&mut events, JobEvent::Succeeded(1)).await;
+    let first = directory.path().join(names(directory.path()).remove(0));
+    // Even root cannot delete a file as a folder.
+    fs::remove_dir_all(&first).unwrap();
+    fs::write(&first, "").unwrap();
+
+    until(&mut events, JobEvent::Succeeded(4)).await;
+    let warning = runner.status().warning.unwrap();
+    assert!(warning.starts_with("cannot delete an old backup"), "{warning}");
+    let left = names(directory.path());
+    assert!(matches!(&left[..], [stuck, _newest] if stuck.ends_with(".partial")), "{left:?}");
+
+    fs::remove_file(directory.path().join(&left[0])).unwrap();
+    until(&mut events, JobEvent::Succeeded(5)).await;
+    assert_eq!(runner.status().warning, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lower_keep_frees_space_before_an_attempt_and_a_hung_upload_times_out() {
+    let cluster = stores(1).await;
+    let directory = tempfile::tempdir().unwrap();
+    let backups = Backups::new(directory.path(), INTERVAL);
+    let runner = cluster.node(0).schedule_backups(cluster.app(0), backups.clone()).unwrap();
+    until(&mut runner.events(), JobEvent::Succeeded(3)).await;
+    runner.shutdown().await;
+    let before = names(directory.path());
+
+    let hangs = backups.keep(1).with_upload(|_| std::future::pending()).with_timeout(INTERVAL);
+    let mut events = cluster.node(0).schedule_backups(cluster.app(0), hangs).unwrap().events();
+    until(&mut events, JobEvent::Failed("the run was cancelled after its timeout of 2s".to_owned())).await;
+    let after = names(directory.path());
+    assert!(matches!(&after[..], [old, new] if *old == before[2] && new.ends_with(".pending")), "{after:?}");
+    assert_eq!(cluster.node(0).health(), Ok(()));
 }

@@ -217,3 +217,18 @@ async fn the_members_share_a_rate_limit() {
     assert_eq!(limiters[0].limiters().status().problems.len(), 1);
     cluster.shutdown().await;
 }
+
+#[tokio::test]
+async fn a_local_node_starts_a_service_that_is_added_above_the_others() {
+    let directory = tempfile::tempdir().unwrap();
+    for (services, round) in [(&["orders"][..], 1), (&["users", "orders"], 2)] {
+        let cluster = Cluster::start(Config::local(directory.path())).await.unwrap();
+        for name in services {
+            let kv = cluster.kv(name).await.unwrap();
+            soon(kv.put(format!("key {round}"), "value")).await.unwrap();
+            assert_eq!(kv.get("key 1").await.unwrap().is_some(), *name == "orders");
+        }
+        soon(cluster.ready()).await.unwrap();
+        cluster.stop().await.unwrap();
+    }
+}

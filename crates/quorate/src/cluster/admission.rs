@@ -53,6 +53,9 @@ impl Cluster {
             None
         } else if directory.was_deleted(name) {
             Some(DELETED)
+        } else if self.config.is_local {
+            // A program under development gains services in any order.
+            None
         } else if directory.is_pending(name) {
             // A first start may have ended after a later service had formed.
             None

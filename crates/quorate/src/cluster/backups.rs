@@ -1,5 +1,6 @@
 //! Scheduled backups of a node's services.
 
+mod attempts;
 mod folder;
 #[cfg(feature = "metrics")]
 mod gauges;
@@ -14,8 +15,8 @@ use futures_util::future::BoxFuture;
 use quorate_core::{ClusterId, InvalidConfig};
 use quorate_kv::lock::job::{Job, Run, Runner, TaskResult};
 use quorate_kv::{Kv, Op, Txn};
-use quorate_raft::client::Consistency;
 
+use self::attempts::Attempts;
 use self::folder::Folder;
 use super::error::BoxError;
 use super::registry::Registry;
@@ -29,6 +30,7 @@ use super::{Cluster, Error, Handle};
 pub struct Backups {
     directory: PathBuf,
     interval: Duration,
+    timeout: Option<Duration>,
     keep: usize,
     history: History,
     upload: Option<Upload>,
@@ -49,13 +51,26 @@ pub struct Backup {
 impl Backups {
     /// Writes a backup into `directory` for each `interval`, of 100 ms to 365 days, and keeps the newest 24.
     pub fn new(directory: impl Into<PathBuf>, interval: Duration) -> Self {
-        Self { directory: directory.into(), interval, keep: 24, history: History::Included, upload: None }
+        Self {
+            directory: directory.into(),
+            interval,
+            timeout: None,
+            keep: 24,
+            history: History::Included,
+            upload: None,
+        }
     }
 
-    /// Sets how many backups the directory keeps: at least 1. Older backups are deleted after a new one has succeeded.
+    /// Sets how many backups the directory keeps: at least 1. It needs room for one more, because the oldest backup is deleted only
+    /// after a new one has succeeded.
     #[doc(alias = "retention")]
     pub fn keep(self, count: usize) -> Self {
         Self { keep: count, ..self }
+    }
+
+    /// Cancels a backup that takes longer than `timeout` with its upload, and begins another, as [`Job::with_timeout`] does.
+    pub fn with_timeout(self, timeout: Duration) -> Self {
+        Self { timeout: Some(timeout), ..self }
     }
 
     /// Leaves out the history of each key-value store, which can be much larger than its data. After a restore, earlier revisions
@@ -67,7 +82,8 @@ impl Backups {
     /// Calls `upload` with each backup, for example to copy it to object storage.
     ///
     /// A backup counts only once `upload` has succeeded. After a failure, the job takes a new backup and calls `upload` again.
-    /// `upload` is cancelled as any [job](quorate_kv::lock::job) is, so give it a timeout and let it publish only complete copies.
+    /// `upload` is cancelled as any [job](quorate_kv::lock::job) is, so let it publish only complete copies. Set a
+    /// [timeout](Self::with_timeout), so that an upload that hangs does not stop all backups.
     pub fn with_upload<F>(self, upload: impl Fn(Backup) -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = TaskResult> + Send + 'static,
@@ -81,6 +97,7 @@ impl fmt::Debug for Backups {
         f.debug_struct("Backups")
             .field("directory", &self.directory)
             .field("interval", &self.interval)
+            .field("timeout", &self.timeout)
             .field("keep", &self.keep)
             .field("history", &self.history)
             .finish_non_exhaustive()
@@ -117,15 +134,19 @@ impl Cluster {
         InvalidConfig::require(is_only, "backups", format_args!("a second schedule"), "one for each node")?;
 
         let interval = backups.interval;
+        let timeout = backups.timeout;
         let task = Arc::new(BackupTask {
             cluster: self.config.cluster_id()?,
             settings: backups,
-            store: store.with_consistency(Consistency::Linearizable),
+            store: store.for_own_records(),
             registry: Arc::downgrade(&self.registry),
             clock: self.config.wall_clock.clone(),
         });
-        let runner =
-            self.start_job(store, Job::every(JOB, interval, move |run| Arc::clone(&task).run(run)))?;
+        let mut job = Job::every(JOB, interval, move |run| Arc::clone(&task).run(run));
+        if let Some(timeout) = timeout {
+            job = job.with_timeout(timeout);
+        }
+        let runner = self.start_job(store, job)?;
         self.handles.lock().backups = Some(runner.clone());
         #[cfg(feature = "metrics")]
         gauges::spawn(
@@ -152,6 +173,9 @@ impl BackupTask {
     async fn run(self: Arc<Self>, run: Run) -> TaskResult {
         let series = self.series(&run).await?;
         let folder = Folder::new(self.settings.directory.clone(), self.cluster, series);
+        let mut attempts = Attempts::load(&self.store, &run).await?;
+        // This frees a full directory once the operator has lowered `keep`. The deletion after the backup reports any failure.
+        let _ = folder.prune(self.settings.keep, attempts.names()).await;
         let started = self.clock.now().max(SystemTime::UNIX_EPOCH);
         let mut draft = folder.begin(started).await?;
         let services = self.registry.upgrade().ok_or(Error::Stopping)?.all_services()?;
@@ -163,10 +187,17 @@ impl BackupTask {
             let backup = folder.set_pending(&mut draft).await?;
             upload(backup).await.map_err(|error| format!("cannot upload the backup: {error}"))?;
         }
-        let path = folder.finish(draft, self.settings.keep).await?;
+        attempts.add(&self.store, &run, draft.name()).await?;
+        let path = folder.finish(draft).await?;
         tracing::info!(path = %path.display(), "wrote a backup");
-        let record = Op::put(NEWEST_KEY, humantime::format_rfc3339_millis(started).to_string());
-        self.store.txn(Txn::new().when(run.is_held()).then(record)).await?;
+        if let Err(error) = folder.prune(self.settings.keep, attempts.names()).await {
+            run.warn(error.to_string());
+        }
+        let newest = Op::put(NEWEST_KEY, humantime::format_rfc3339_millis(started).to_string());
+        // The backup exists, so a failure here must not repeat the run.
+        if let Err(error) = self.store.txn(Txn::new().when(run.is_held()).then(newest)).await {
+            run.warn(format!("cannot record the time of the newest backup: {error}"));
+        }
         Ok(())
     }
 

@@ -8,7 +8,8 @@ use quorate_core::NodeId;
 use quorate_transport::backend::Registry;
 use quorate_transport::error::{Reason, RegisterError, RpcError};
 use quorate_transport::{
-    CallError, Handler, Message, NodeIdentity, ProtocolId, Registration, Rpc, SendError, Status, Transport,
+    CallError, Handler, Message, NodeIdentity, ProtocolId, Registration, Rpc, SendError, Status, StatusCode,
+    Transport,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -17,6 +18,8 @@ use super::{Cluster, Error};
 
 impl Cluster {
     /// Answers [calls](Self::call) from all members, including this one, until the node stops. Clients with the `client_secret` cannot call.
+    ///
+    /// A node that stops gives its open calls 5 s to finish, and refuses further ones as not done.
     ///
     /// ```
     /// use quorate::transport::{ProtocolId, Rpc};
@@ -47,7 +50,16 @@ impl Cluster {
     {
         let failed = |error| Error::start(format!("the handler of {rpc:?}"), error);
         let transport = self.loopback().ok_or(RegisterError::Closed).map_err(failed)?;
-        let registration = rpc.serve(&transport, handler).map_err(failed)?;
+        let open_calls = self.handles.lock().open_calls.clone();
+        let counted = move |from, request| {
+            let accepted = open_calls.admit().map(|open| (open, handler(from, request)));
+            async move {
+                let (_open, answer) =
+                    accepted.ok_or_else(|| Status::new(StatusCode::Rejected, "the node is stopping"))?;
+                answer.await
+            }
+        };
+        let registration = rpc.serve(&transport, counted).map_err(failed)?;
         self.handles.lock().call_handlers.push(registration);
         Ok(())
     }

@@ -91,6 +91,8 @@ pub struct Config {
     /// Changes the settings of each Raft group, after `round_trip` has been applied. It cannot be loaded.
     pub tune: fn(&mut quorate_raft::Config),
     pub(super) wall_clock: WallClock,
+    /// Whether it comes from [`local`](Self::local), where a new service needs no entry in `adding`.
+    pub(super) is_local: bool,
 }
 
 impl Config {
@@ -125,6 +127,7 @@ impl Config {
             history_age: None,
             tune: |_| {},
             wall_clock: WallClock::default(),
+            is_local: false,
         }
     }
 

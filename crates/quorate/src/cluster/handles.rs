@@ -5,11 +5,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use quorate_core::NodeId;
+use quorate_driver::drain::OpenCalls;
 use quorate_raft::error::AdminError;
 use quorate_raft::members::Members;
 use quorate_raft::{Node, StateMachine};
 use quorate_transport::Registration;
 
+use super::registry::DRAIN_MAX;
 use super::{Cluster, Error};
 
 /// Each Raft service has its own leader and its own list of members. These methods report on the first that the program has started
@@ -79,6 +81,8 @@ pub(super) struct Handles(Mutex<State>);
 pub(super) struct State {
     pub(super) first_group: Option<Arc<dyn Group>>,
     pub(super) call_handlers: Vec<Registration>,
+    /// The calls that those handlers are answering.
+    pub(super) open_calls: OpenCalls,
     #[cfg(feature = "resilience-distributed")]
     pub(super) rate_limits: Option<super::rate_limits::RateLimits>,
     #[cfg(feature = "kv-redb")]
@@ -110,6 +114,14 @@ impl Handles {
             let stores = self.lock().stores.clone();
             let jobs_stopped = join_all(jobs.iter().map(super::Handle::shutdown));
             join(jobs_stopped, join_all(stores.iter().map(quorate_kv::Kv::locks_released))).await;
+        }
+    }
+
+    /// Turns further calls away, and lets the handlers finish theirs.
+    pub(super) async fn drain_calls(&self) {
+        let open_calls = self.lock().open_calls.clone();
+        if tokio::time::timeout(DRAIN_MAX, open_calls.drain()).await.is_err() {
+            tracing::warn!("stopping, although some calls of members are still open after {DRAIN_MAX:?}");
         }
     }
 

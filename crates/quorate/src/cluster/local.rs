@@ -23,6 +23,9 @@ impl Config {
     /// The data lasts as long as the directory. The cluster's name is `local`, and the port and the secret change at each start. For a
     /// [`Client`](super::Client), use [`Cluster::address`](super::Cluster::address) and a copy of [`secret`](Self::secret).
     ///
+    /// A new service starts empty wherever the program adds it, without an entry in [`adding`](Self::adding). So does a renamed one, and the
+    /// data under its old name stays.
+    ///
     /// Its timeouts are very short, and it does not listen for an existing cluster before it forms its own, so do not build a deployment's config on this one.
     ///
     /// # Panics
@@ -32,6 +35,7 @@ impl Config {
         let mut config = Self::new("local", directory, ANY_LOOPBACK_PORT, Self::random_secret());
         config.listen = ANY_LOOPBACK_PORT.to_owned();
         config.size = 1;
+        config.is_local = true;
         config.tune = lead_at_once;
         config
     }

@@ -368,7 +368,7 @@ impl Drop for Slot<'_> {
 }
 
 /// It fits into the 10 s that a supervisor should allow beyond `stop_timeout`.
-const DRAIN_MAX: Duration = Duration::from_secs(5);
+pub(super) const DRAIN_MAX: Duration = Duration::from_secs(5);
 const NO_SERVICE: &str = "no service has been started";
 const NO_REQUIRED_SERVICE: &str = "no service has been started, except for those in `adding` and `removing`";
 const STARTING: &str = "it is starting";

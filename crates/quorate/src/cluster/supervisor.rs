@@ -43,6 +43,8 @@ impl Supervisor {
         };
 
         self.lifecycle.set_closing();
+        // The application's handlers may use the services, so they end first.
+        self.handles.drain_calls().await;
         self.handles.release_locks().await;
         self.lifecycle.set_drained();
         self.write_markers().await;

@@ -30,6 +30,10 @@ pub(super) struct Draft {
 }
 
 impl Draft {
+    pub(super) fn name(&self) -> &str {
+        &self.name
+    }
+
     pub(super) fn add_file(&mut self, service: &str) -> PathBuf {
         let file = format!("{service}.backup");
         let path = self.path.join(&file);
@@ -50,7 +54,8 @@ impl Folder {
         let name = format!("{time}{}", self.suffix);
         self.on_disk(move |folder| {
             fs::create_dir_all(&folder.directory)?;
-            folder.delete(&folder.list(PARTIAL)?)?;
+            // A folder that cannot be deleted must not stop the backups. `prune` reports it.
+            let _ = folder.delete(&folder.list(PARTIAL)?);
             let path = folder.directory.join(format!("{name}{PARTIAL}"));
             fs::create_dir(&path)?;
             Ok(Draft { name, path, files: Vec::new() })
@@ -66,24 +71,43 @@ impl Folder {
         self.on_disk(move |folder| {
             let earlier = folder.list(PENDING)?;
             rename_durably(&partial, &pending)?;
-            folder.delete(&earlier)
+            // As in `begin`.
+            let _ = folder.delete(&earlier);
+            Ok(())
         })
         .await?;
         let files = draft.files.iter().map(|file| draft.path.join(file)).collect();
         Ok(Backup { name: draft.name.clone(), files })
     }
 
-    /// Gives a draft its final name, and deletes the oldest backups beyond `keep`.
-    pub(super) async fn finish(&self, draft: Draft, keep: usize) -> Result<PathBuf, BoxError> {
+    /// Gives a draft its final name.
+    pub(super) async fn finish(&self, draft: Draft) -> Result<PathBuf, BoxError> {
         self.on_disk(move |folder| {
-            // The new backup is not in this list, so it stays even if the clock was set back.
-            let earlier = folder.list("")?;
             let path = folder.directory.join(draft.name);
             rename_durably(&draft.path, &path)?;
-            folder.delete(&earlier[..earlier.len().saturating_sub(keep - 1)])?;
             Ok(path)
         })
         .await
+    }
+
+    /// Deletes the oldest backups beyond `keep`, and the incomplete ones. `attempts` are the backups of the current run, oldest first.
+    ///
+    /// The last of those attempts replaces the others. It counts as the newest backup, even if the clock was set back.
+    pub(super) async fn prune(&self, keep: usize, mut attempts: Vec<String>) -> Result<(), BoxError> {
+        let folder = self.clone();
+        let prune = move || {
+            let mut others = folder.list("").map_err(|error| error.to_string())?;
+            attempts.retain(|name| others.contains(name));
+            others.retain(|name| !attempts.contains(name));
+            let others_kept = if attempts.pop().is_some() { keep - 1 } else { keep };
+            others.truncate(others.len().saturating_sub(others_kept));
+            let incomplete = folder.list(PARTIAL).map_err(|error| error.to_string())?;
+            folder.delete(&[incomplete, attempts, others].concat())
+        };
+        let result = blocking(prune).await?;
+        result.map_err(|error| {
+            format!("cannot delete an old backup in {}: {error}", self.directory.display()).into()
+        })
     }
 
     /// The names of the backups of this series that end in `stage`, oldest first.
@@ -100,15 +124,22 @@ impl Folder {
         Ok(names)
     }
 
-    fn delete(&self, names: &[String]) -> io::Result<()> {
+    /// Tries each name, and returns the first failure.
+    fn delete(&self, names: &[String]) -> Result<(), String> {
+        let mut result = Ok(());
         for name in names {
-            // An interrupted deletion must not leave a folder that looks complete.
-            let stem = name.trim_end_matches(PARTIAL).trim_end_matches(PENDING);
-            let partial = self.directory.join(format!("{stem}{PARTIAL}"));
-            fs::rename(self.directory.join(name), &partial)?;
-            fs::remove_dir_all(partial)?;
+            let deleted = self.delete_one(name).map_err(|error| format!("{name}: {error}"));
+            result = result.and(deleted);
         }
-        Ok(())
+        result
+    }
+
+    fn delete_one(&self, name: &str) -> io::Result<()> {
+        // An interrupted deletion must not leave a folder that looks complete.
+        let stem = name.trim_end_matches(PARTIAL).trim_end_matches(PENDING);
+        let partial = self.directory.join(format!("{stem}{PARTIAL}"));
+        fs::rename(self.directory.join(name), &partial)?;
+        fs::remove_dir_all(partial)
     }
 
     async fn on_disk<T: Send + 'static>(
