@@ -70,7 +70,7 @@ async fn a_majority_on_new_disks_forms_no_cluster_even_after_the_last_member_is_
     cluster.start(1..=2).await;
     sleep(600 * SECOND).await;
     assert!(cluster.nodes[&1].propose(1u64).await.is_err());
-    assert!(matches!(cluster.doubt(1), Some(Doubt::NotAdded(node)) if node.get() == 3));
+    assert!(matches!(cluster.doubt(1), Some(Doubt::NoLeader(node)) if node.get() == 3));
 
     cluster.wipe(3);
     cluster.crash(1);

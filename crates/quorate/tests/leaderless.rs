@@ -128,7 +128,7 @@ async fn two_lost_disks_wait_for_the_command_that_health_names() {
     cluster.replace_disk(2).await.unwrap();
     sleep(Duration::from_secs(30)).await;
     let reason = cluster.node(1).health().unwrap_err().to_string();
-    let command = format!("quorate-admin quorum remove-node {} {} --lost --yes", lost[0], lost[1]);
+    let command = format!("quorate-admin remove-node {} {} --lost --yes", lost[0], lost[1]);
     assert!(reason.contains(&command), "{reason}");
     assert_eq!(cluster.app(0).view().epoch, 1);
 

@@ -148,10 +148,12 @@ async fn a_new_node_names_the_command_if_a_range_has_lost_its_only_replica() {
         }
         sleep(seconds(20)).await;
         let reason = nodes.node(number).health().unwrap_err().to_string();
-        assert!(
-            reason.contains(&format!("node {holder}")) && reason.contains("sharded recover p1"),
-            "{reason}"
-        );
+        let command = if keeps_id {
+            "sharded recover p1".to_owned()
+        } else {
+            format!("admin remove-node {holder} --lost")
+        };
+        assert!(reason.contains(&format!("node {holder}")) && reason.contains(&command), "{reason}");
     }
 }
 

@@ -142,6 +142,15 @@ impl<S: Service> Client<S> {
         Ok(Self::new(Link::new(Route::Remote(Box::new(servers)), config)))
     }
 
+    /// Like [`with_config`](Self::with_config), with errors and logs that name the group's service. It is for `quorate::Cluster`.
+    #[doc(hidden)]
+    pub fn of_service(servers: Servers, config: ClientConfig, name: &str) -> Result<Self, ClientError> {
+        config.check()?;
+        let link = Link::new(Route::Remote(Box::new(servers)), config);
+        link.exchange.service.get_or_init(|| name.to_owned());
+        Ok(Self::new(link))
+    }
+
     /// Creates a client that calls a node of this process directly, and keeps it running.
     pub fn local(node: &Node<S>) -> Self {
         let group = node.any.endpoint().map_or(0, |(_, group)| group);

@@ -31,6 +31,8 @@ mod repair;
 
 #[cfg(feature = "driver")]
 mod seeded;
+#[cfg(feature = "driver")]
+pub(crate) mod silence;
 mod sleep;
 
 mod stamped;

@@ -24,6 +24,8 @@ pub(crate) mod driver;
 pub(crate) mod feed;
 mod handle;
 pub mod links;
+mod logging;
+mod no_leader;
 mod read_clock;
 pub mod recovery;
 pub(crate) mod stop;

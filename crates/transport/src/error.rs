@@ -223,8 +223,11 @@ pub enum Refusal {
         /// The rejection code.
         number: u8,
     },
-    /// The other end does not use the quorate protocol.
-    #[error("peer does not use the quorate protocol; check the port and that TLS settings match")]
+    /// The other end's handshake was not understood. Only one side uses TLS, or the other end is not a quorate endpoint.
+    #[error(
+        "either only one side has the cluster's secret or certificates and uses TLS, or another program has that port; check that \
+         both sides have them, and then the address"
+    )]
     NotQuorate,
     /// Authentication failed on either side, usually because of a certificate or a secret.
     #[error("authentication failed: {0}")]

@@ -106,8 +106,8 @@ pub enum Error {
     #[error(
         "the disk is full: no room for {bytes} bytes; {}",
         match .outcome {
-            Outcome::NotDone => "nothing was changed; free space or remove old records, then retry",
-            _ => "unwritten changes stay staged; free space or remove old records, then commit again",
+            Outcome::NotDone => "nothing was changed; free space, then retry",
+            _ => "unwritten changes stay staged; free space, then commit again",
         }
     )]
     #[doc(alias = "ENOSPC")]

@@ -199,7 +199,10 @@ async fn assert_version_0(cluster: &Cluster, upgraded: &[u64], refund: &str) {
         cluster.lead(leader).await;
         for &id in upgraded {
             let answer = cluster.clients.propose(&[id], refund).await;
-            assert_eq!(answer, "error NotDone VersionRequired { required: 1, current: 0 }");
+            assert!(
+                answer.starts_with("error NotDone VersionRequired { required: 1, current: 0"),
+                "{answer}"
+            );
             assert_eq!(field(&cluster.ask(id, "read").await, "migrations"), 0);
         }
     }

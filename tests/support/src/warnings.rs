@@ -17,10 +17,15 @@ pub struct Warnings {
 impl Warnings {
     /// Captures this thread's log until the result is dropped.
     pub fn capture() -> Self {
+        Self::capture_from(Level::WARN)
+    }
+
+    /// Like [`capture`](Self::capture), with the events of this level and the more severe ones.
+    pub fn capture_from(level: Level) -> Self {
         // With only one dispatcher, tracing disables a callsite that another test's thread reaches first.
         let second_dispatcher = Dispatch::new(NoSubscriber::new());
         let records = Arc::default();
-        let guard = tracing::subscriber::set_default(Recorder(Arc::clone(&records)));
+        let guard = tracing::subscriber::set_default(Recorder { records: Arc::clone(&records), level });
         Self { records, _guard: guard, _second_dispatcher: second_dispatcher }
     }
 
@@ -66,11 +71,14 @@ struct Record {
     fields: String,
 }
 
-struct Recorder(Arc<Mutex<Vec<Record>>>);
+struct Recorder {
+    records: Arc<Mutex<Vec<Record>>>,
+    level: Level,
+}
 
 impl Subscriber for Recorder {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        *metadata.level() <= Level::WARN
+        *metadata.level() <= self.level
     }
 
     fn event(&self, event: &Event<'_>) {
@@ -81,7 +89,7 @@ impl Subscriber for Recorder {
                 record.message = Some(format!("{value:?}"));
             }
         });
-        self.0.lock().unwrap().push(record);
+        self.records.lock().unwrap().push(record);
     }
 
     fn new_span(&self, _: &span::Attributes<'_>) -> span::Id {

@@ -66,7 +66,7 @@ impl Cluster {
         };
         let awaits_restore = self.config.await_restore;
         let is_added = is_added && is_new && !awaits_restore;
-        let admission = Admission { layout, bootstrap_ban, is_added, is_removed, awaits_restore };
+        let admission = Admission { layout, is_stored, bootstrap_ban, is_added, is_removed, awaits_restore };
         // This comes first, so that an operator never takes the first service for the only one.
         let kept = markers.iter().filter(|marker| !self.config.removing.contains(&marker.service));
         self.registry.set_stored(kept.map(|marker| (marker.service.clone(), marker.kind())).collect());

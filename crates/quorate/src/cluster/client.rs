@@ -85,7 +85,7 @@ impl Client {
     pub fn raft<S: Service>(&self, name: &str) -> Result<raft::Client<S>, Error> {
         let config = ClientConfig::default().with_group(group_of(name)?);
         let servers = Servers::from_seed(Arc::clone(&self.transport), &self.seed).map_err(failed)?;
-        raft::Client::with_config(servers, config).map_err(failed)
+        raft::Client::of_service(servers, config, name).map_err(failed)
     }
 
     /// The cluster's leaderless store. Its keyspace handles have the same methods as those on a node.

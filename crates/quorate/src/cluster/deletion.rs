@@ -33,6 +33,7 @@ impl Cluster {
         let _slot = self.registry.claim(
             name,
             Admission {
+                is_stored: false,
                 layout,
                 bootstrap_ban: None,
                 is_added: false,

@@ -65,10 +65,14 @@ impl State {
 
     /// Adds the likely cause to the problem of a service that has not formed, although others on this node have.
     fn explain(&self, entry: &Entry, problem: &str) -> String {
-        if entry.has_formed() {
+        if entry.has_formed() || entry.admission.is_stored {
             return problem.to_owned();
         }
-        let is_unannounced = entry.is_required() && self.entries.values().any(Entry::has_data);
+        // On a first start or a new disk, all services are new to the node, and none of them has been added by an upgrade.
+        let is_on_used_node = self.entries.values().any(|other| other.admission.is_stored);
+        let is_only_here = entry.service.as_ref().is_some_and(|service| service.is_missing_on_a_peer())
+            && self.entries.values().any(Entry::has_data);
+        let is_unannounced = entry.is_required() && (is_on_used_node || is_only_here);
         match entry.admission.bootstrap_ban {
             Some(reason) => format!("{problem} ({reason})"),
             None if entry.admission.awaits_restore => format!("{problem} ({AWAITS_RESTORE})"),
@@ -106,6 +110,8 @@ struct Entry {
 #[derive(Clone, Copy)]
 pub(super) struct Admission {
     pub(super) layout: Layout,
+    /// Whether an earlier process has left data of the service in the directory.
+    pub(super) is_stored: bool,
     /// Why the service must not bootstrap, which is to start empty.
     pub(super) bootstrap_ban: Option<&'static str>,
     /// Whether the service is in `Config::adding`, and new to this node.

@@ -7,7 +7,7 @@
 //! other servers for a while, and none of its own has had a leader.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -23,6 +23,8 @@ use crate::types::identity::Instance;
 
 pub(super) struct Exchange {
     group: u64,
+    /// The name by which the caller knows the group.
+    pub(super) service: OnceLock<String>,
     pin: ClusterPin,
 }
 
@@ -39,7 +41,7 @@ struct Known {
 
 impl Exchange {
     pub(super) fn new(group: u64) -> Self {
-        Self { group, pin: ClusterPin::default() }
+        Self { group, service: OnceLock::new(), pin: ClusterPin::default() }
     }
 
     pub(super) fn message(&self, request: &Request, expected: Option<Expected>) -> Message {
@@ -126,9 +128,10 @@ impl Exchange {
                 let served = status.text();
                 let code =
                     if served.starts_with(NO_SUCH_GROUP) { Code::NoSuchGroup } else { Code::NotServed };
-                return code.because(format!(
-                    "node {node} serves no clients of group {group}: {served}; check the name, or see `Node::serve`"
-                ));
+                return code.because(match self.service.get() {
+                    Some(name) => format!("node {node} serves no clients of the service `{name}`: {served}; check the name"),
+                    None => format!("node {node} serves no clients of group {group}: {served}; check the name, or see `Node::serve`"),
+                });
             }
             CallError::DeadlineExceeded { sent: true } => {
                 return Code::InDoubt.because(format!("node {node} did not answer within {limit:.1?}"));

@@ -360,6 +360,7 @@ impl Link {
             Err(Failure { code, text }) if code.leaves_server() => {
                 if !self.is_failing.swap(true, Relaxed) {
                     tracing::warn!(
+                        service = self.exchange.service.get(),
                         group = self.config.group,
                         cause = text,
                         "a Raft server failed; trying the others"

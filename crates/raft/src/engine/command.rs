@@ -124,7 +124,7 @@ impl Conditions {
         let required = self.application;
         let current = revision.map_or(0, |revision| revision.application);
         match &self.fallback {
-            _ if required > current => Err(ProposeError::VersionRequired { required, current }),
+            _ if required > current => Err(ProposeError::needs_version(required, current)),
             Some(fallback) if revision.is_none() => fallback.clone(),
             _ => Ok(bytes.clone()),
         }

@@ -176,6 +176,9 @@ pub enum Event {
         index: Index,
         /// For a snapshot: the name of a backup of it in the log's directory.
         backup: Option<String>,
+        /// Whether a higher application version has added the fields to its state, and is not committed. That happens beside a canary and after
+        /// its rollback. The fields are not in use then, so `Node::dropped_fields` omits them.
+        are_unused: bool,
     },
     /// A trial run of this program's migration has failed, so the node does not declare its application version. The node
     /// keeps running, but is unhealthy.

@@ -19,6 +19,8 @@ use super::driver::seed::Seeding;
 use super::driver::{Findings, Quota, RaftHost, ReadLimit};
 #[cfg(feature = "typed")]
 use super::feed::buffer::Buffer;
+use super::logging::Origin;
+use super::no_leader::NoLeader;
 use super::read_clock::ReadClock;
 use super::sessions::Sessions;
 use super::stop::{Stop, StopReason};
@@ -31,6 +33,7 @@ use crate::types::seed::Doubt;
 /// What the handles of one node share. The node stops when this is dropped.
 pub(crate) struct AnyNode {
     pub(super) node: NodeId,
+    pub(super) origin: Origin,
     pub(super) driver: Arc<Driver<RaftHost>>,
     pub(super) seeding: Option<Seeding>,
     /// The name that its backups have.
@@ -52,6 +55,9 @@ pub(crate) struct AnyNode {
     pub(super) reads: ReadLimit,
     pub(super) read_clock: ReadClock,
     pub(super) findings: Arc<Findings>,
+    pub(super) no_leader: Arc<Mutex<NoLeader>>,
+    #[cfg(feature = "typed")]
+    pub(crate) commits_versions_manually: bool,
     #[cfg(feature = "typed")]
     pub(super) feed: Arc<Buffer>,
     /// The transport and the group, for a server. Weak, so that a stopped node releases the transport.

@@ -98,7 +98,7 @@ impl AnyNode {
         taken.await.map_err(|error| match error {
             BackupError::Read(error) => error,
             error => {
-                tracing::error!(node = %self.id(), "{error}");
+                super::logging::log!(error, self.origin, "{error}");
                 ReadError::Unencodable
             }
         })

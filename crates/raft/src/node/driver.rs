@@ -38,7 +38,7 @@ use self::disk::{Disk, DiskJob};
 use self::integrity::{Policy, ScrubTimer};
 use self::monitor::Monitor;
 use self::observer::Observer;
-use self::seed::SeedRequest;
+use self::seed::{FailureNotice, SeedRequest};
 pub(crate) use self::upgrade::Findings;
 use self::work::{AdminReply, Job, Replies, Waiting};
 pub(crate) use self::work::{Pending, Quota, ReadJob, ReadLimit, Reply, Request};
@@ -51,6 +51,8 @@ use crate::engine::{
 };
 use crate::node::feed::buffer::Buffer;
 use crate::node::links::{Inbox, Links, addresses};
+use crate::node::logging::log;
+use crate::node::no_leader::{NoLeader, NoLeaderProbe};
 use crate::node::stop::{Stop, StopReason};
 use crate::storage::{Damage, HealthCheck, Storage};
 use crate::types::config::Config;
@@ -66,6 +68,8 @@ pub(crate) struct RaftHost {
     applier: JoinHandle<()>,
     /// The task of a node with a seed.
     seeding: Option<JoinHandle<()>>,
+    failure_notice: Option<FailureNotice>,
+    no_leader: NoLeaderProbe,
     jobs: queue::Sender<Job>,
     proposals: Waiting<Reply>,
     quota: Arc<Quota>,
@@ -78,9 +82,9 @@ pub(crate) struct RaftHost {
     snapshots: Snapshots,
     proposal_timeout: Duration,
     read_timeout: Duration,
-    /// When to ask the links for duplicate node IDs again.
-    next_duplicates_poll: Time,
-    duplicates_poll_interval: Duration,
+    /// When to ask the links for duplicate node IDs and failed connections again.
+    next_links_poll: Time,
+    links_poll_interval: Duration,
     /// When to read the wall clock again.
     next_clock: Time,
     /// In a simulation, the wall clock at the start.
@@ -98,6 +102,7 @@ pub(crate) struct Running {
     #[cfg(feature = "typed")]
     pub(crate) feed: Arc<Buffer>,
     pub(crate) findings: Arc<Findings>,
+    pub(super) no_leader: Arc<Mutex<NoLeader>>,
 }
 
 /// A storage after its recovery.
@@ -140,7 +145,9 @@ pub(crate) fn start(
     let quota = Arc::new(Quota::new(config));
     let feed = Arc::new(Buffer::new(applier.applied().index, config.feed_bytes_max));
     let findings = Arc::new(Findings::new(&snapshots));
+    let no_leader = Arc::default();
     let worker = Worker {
+        origin: observer.origin.clone(),
         findings: Arc::clone(&findings),
         feed: Arc::clone(&feed),
         quota: Arc::clone(&quota),
@@ -171,6 +178,8 @@ pub(crate) fn start(
         disk_acknowledges: storage.blocks() && !simulation::is_active() && links.sends_from_any_thread(),
         applier: tokio::spawn(worker.run(applier)),
         seeding: None,
+        failure_notice: None,
+        no_leader: NoLeaderProbe::new(Arc::clone(&no_leader)),
         jobs,
         proposals: Waiting::new(),
         quota: Arc::clone(&quota),
@@ -181,8 +190,8 @@ pub(crate) fn start(
         snapshots: snapshots.clone(),
         proposal_timeout: config.proposal_timeout,
         read_timeout: config.read_timeout,
-        next_duplicates_poll: Time::ZERO,
-        duplicates_poll_interval: config.election_timeout_min,
+        next_links_poll: Time::ZERO,
+        links_poll_interval: config.election_timeout_min,
         next_clock: Time::ZERO,
         start_time: config.start_time,
     };
@@ -198,6 +207,7 @@ pub(crate) fn start(
         #[cfg(feature = "typed")]
         feed,
         findings,
+        no_leader,
     })
 }
 
@@ -214,7 +224,7 @@ impl Host for RaftHost {
     fn request(&mut self, request: Request, cx: &mut Context<'_, Self>) {
         if matches!(request, Request::Admin(..) | Request::LocalMembers(_)) {
             // A sleeping group has not polled since its last turn.
-            self.poll_duplicates(cx);
+            self.poll_links(cx);
         }
         match request {
             Request::Propose(command, reply) => self.propose(command, reply, cx),
@@ -250,7 +260,10 @@ impl Host for RaftHost {
             #[cfg(feature = "typed")]
             Request::StampedTerm(reply) => self.queue_job(Job::StampedTerm(reply)),
             Request::Backup(history, job) => self.queue_job(Job::Backup(cx.core().lineage(), history, job)),
-            Request::Seed(SeedRequest::Own(task)) => self.seeding = Some(task),
+            Request::Seed(SeedRequest::Own(task, notice)) => {
+                self.seeding = Some(task);
+                self.failure_notice = Some(*notice);
+            }
             Request::Seed(SeedRequest::Overview(reply)) => drop(reply.send(cx.core().overview())),
             Request::Seed(SeedRequest::Form(formation)) => cx.core_mut().form(formation),
             Request::Seed(SeedRequest::ClusterMissing(processes)) => {
@@ -307,7 +320,7 @@ impl Host for RaftHost {
     }
 
     fn end_turn(&mut self, cx: &mut Context<'_, Self>) {
-        self.poll_duplicates(cx);
+        self.poll_links(cx);
         if self.next_clock <= cx.now() {
             self.next_clock = cx.now() + Duration::from_secs(1);
             let simulated = self.start_time.and_then(|start| start.checked_add(cx.now().since(Time::ZERO)));
@@ -348,7 +361,7 @@ impl Host for RaftHost {
             }
             Request::Read(_, job) | Request::Local(job) => job(Err(ReadError::Stopped)),
             Request::Admin(_, reply) => drop(reply.send(Err(AdminError::NotRunning))),
-            Request::Seed(SeedRequest::Own(task)) => task.abort(),
+            Request::Seed(SeedRequest::Own(task, _)) => task.abort(),
             #[cfg(feature = "typed")]
             Request::Lineage(_) | Request::StampedTerm(_) => {}
             Request::LocalMembers(_) | Request::Backup(..) | Request::Seed(_) => {}
@@ -356,11 +369,13 @@ impl Host for RaftHost {
     }
 
     fn close(self, stop: &Stop) -> impl Future<Output = ()> + Send {
-        let node = self.observer.node;
-        match StopReason::of(stop.clone()) {
-            StopReason::Shutdown => tracing::info!(%node, "Raft node is shutting down"),
-            reason => tracing::error!(%node, %reason, "Raft node is stopping after a failure"),
+        let origin = &self.observer.origin;
+        let reason = StopReason::of(stop.clone());
+        match &reason {
+            StopReason::Shutdown => log!(info, origin, "Raft node is shutting down"),
+            reason => log!(error, origin, %reason, "Raft node is stopping after a failure"),
         }
+        let notice = self.failure_notice.and_then(|notice| notice.send(&reason));
         self.links.stop();
         self.snapshots.close();
         // The other fields are dropped now, which wakes pending callers and ends the applier's queue.
@@ -372,6 +387,9 @@ impl Host for RaftHost {
                 drop(task.await);
             }
             drop(feed);
+            if let Some(notice) = notice {
+                notice.await;
+            }
         }
     }
 }
@@ -408,7 +426,10 @@ impl RaftHost {
                 self.queue_job(Job::Restore(snapshot));
             }
             Output::TakeSnapshot { .. } => self.queue_job(Job::TakeSnapshot),
-            Output::ProposalFailed { id, error } => {
+            Output::ProposalFailed { id, mut error } => {
+                if let ProposeError::VersionRequired { is_manual, .. } = &mut error {
+                    *is_manual = cx.core().config().manual_version_commit;
+                }
                 #[cfg(feature = "metrics")]
                 self.observer.metrics.proposals_failed.increment(1);
                 if let Some(reply) = self.proposals.remove(id.0) {
@@ -452,12 +473,13 @@ impl RaftHost {
         }
     }
 
-    fn poll_duplicates(&mut self, cx: &mut Context<'_, Self>) {
-        if self.next_duplicates_poll <= cx.now() {
-            self.next_duplicates_poll = cx.now() + self.duplicates_poll_interval;
+    fn poll_links(&mut self, cx: &mut Context<'_, Self>) {
+        if self.next_links_poll <= cx.now() {
+            self.next_links_poll = cx.now() + self.links_poll_interval;
             for node in self.links.duplicate_nodes() {
                 cx.handle(EngineInput::DuplicateNode(node));
             }
+            self.no_leader.update(cx.core(), &*self.links, cx.now());
         }
     }
 

@@ -1,5 +1,6 @@
 //! The handle contract of a [`Node`].
 
+use std::sync::PoisonError;
 use std::time::Duration;
 
 use quorate_driver::Handle;
@@ -123,7 +124,8 @@ impl Handle for AnyNode {
                 "the leader does not answer this node in time; check the connections between them"
             }
             Availability::NoLeader => {
-                "no leader is known; check that a majority is reachable and has this node's secret"
+                let cause = self.no_leader.lock().unwrap_or_else(PoisonError::into_inner).clone();
+                return Err(Unhealthy::new(cause.describe(self.node, self.seeding.as_ref())));
             }
             Availability::CatchingUp => return Err(catching_up(&status)),
             Availability::NotMember => "this node is not a member; add it with a membership change",

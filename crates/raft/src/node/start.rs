@@ -14,6 +14,7 @@ use tokio::task::spawn_blocking;
 use super::driver::seed::{self, Seeding};
 use super::driver::{self, Opened, ReadLimit};
 use super::links::{Links, TransportGroups, addresses};
+use super::logging::{Origin, log};
 use super::read_clock::ReadClock;
 use super::sessions::Sessions;
 use super::stop::{self, StopReason};
@@ -144,7 +145,7 @@ async fn run(
     let seed_links = seed::check(&config, links.as_ref())?;
     fit(&mut config, links.message_bytes_max(), storage.entry_bytes_max()).map_err(rejected)?;
     if !links.supports_envelopes() {
-        tracing::warn!("these links keep the cluster in format 1; see `Links::supports_envelopes`");
+        log!(warn, config, "these links keep the cluster in format 1; see `Links::supports_envelopes`");
         config.format_version = 1;
     }
     let claim = storage.claim()?;
@@ -160,7 +161,7 @@ async fn run(
             seed::check_dial(&config, links)?;
         }
     } else if let Some(error) = repeated {
-        tracing::error!(node = %config.node, %error, "invalid member list; using the ID's last address");
+        log!(error, config, %error, "invalid member list; using the ID's last address");
     }
     #[cfg(feature = "typed")]
     let term_at_start = last_own_term(&recovered);
@@ -180,6 +181,7 @@ async fn run(
     (config.node, draws.boot, draws.seed).hash(&mut prefix);
     let node = Arc::new(AnyNode {
         node: config.node,
+        origin: Origin::of(&config),
         driver,
         seeding,
         service: Default::default(),
@@ -205,6 +207,9 @@ async fn run(
         reads: ReadLimit::new(config.reads_max),
         read_clock: ReadClock::new(config.heartbeat_interval),
         findings: running.findings,
+        no_leader: running.no_leader,
+        #[cfg(feature = "typed")]
+        commits_versions_manually: config.manual_version_commit,
         #[cfg(feature = "typed")]
         feed: running.feed,
         #[cfg(feature = "typed")]
@@ -240,7 +245,7 @@ fn fit(config: &mut Config, message_bytes_max: usize, entry_bytes_max: usize) ->
     if let Some(first) = &config.bootstrap {
         let addresses: usize = config.addresses.values().map(String::len).sum();
         if Configuration::of_voters(first).stored_bytes_max() + addresses > config.configuration_bytes_max {
-            tracing::warn!("the member list is too large for a log entry in format 2; using format 1");
+            log!(warn, config, "the member list is too large for a log entry in format 2; using format 1");
             config.format_version = 1;
         }
     }

@@ -70,6 +70,9 @@ pub struct Config {
     pub node: NodeId,
     /// The Raft group's ID, the same on all its nodes. It separates groups that share a transport. Default 0.
     pub group: u64,
+    /// The service that the group belongs to, for logs and metrics.
+    #[cfg_attr(not(feature = "driver"), allow(dead_code))]
+    pub(crate) service: Option<String>,
     /// The initial voters of a new cluster, set by [`Config::members`] or [`Config::bootstrap()`].
     pub bootstrap: Option<Membership>,
     /// Addresses to pass to the transport, usually set by [`Config::members`]. An address set by a
@@ -261,6 +264,7 @@ impl Config {
         Self {
             node: node.into(),
             group: 0,
+            service: None,
             bootstrap: None,
             addresses: BTreeMap::new(),
             seed: None,
@@ -365,6 +369,13 @@ impl Config {
     #[must_use]
     pub fn group(self, group: u64) -> Self {
         Self { group, ..self }
+    }
+
+    /// Has logs and metrics name the service that this group belongs to. It is for `quorate::Cluster`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_service(self, name: &str) -> Self {
+        Self { service: Some(name.to_owned()), ..self }
     }
 
     /// Lists the initial voters, for a transport that already knows their addresses. It has an effect only on

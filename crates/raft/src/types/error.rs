@@ -100,10 +100,10 @@ pub enum ProposeError {
          session_bytes_max"
     )]
     ResponseLost,
-    /// Not committed: the command [needs a version](crate::StateMachine::required_version) that some member lacks.
+    /// Not committed: the command [needs a version](crate::StateMachine::required_version) that the cluster has not committed.
     #[error(
-        "not committed: the command needs application version {required}, but the cluster has {current}; upgrade or \
-         remove the older members, which `Node::members` and `quorate-admin members` show, and check that none sets `format_revision` to 0"
+        "not committed: the command needs application version {required}, but the cluster has {current}; {}",
+        version_remedy(*required, *is_manual)
     )]
     #[non_exhaustive]
     VersionRequired {
@@ -111,6 +111,8 @@ pub enum ProposeError {
         required: u32,
         /// The version that the cluster has committed.
         current: u32,
+        /// Whether the node that refused the command has [`manual_version_commit`](crate::Config::manual_version_commit).
+        is_manual: bool,
     },
     /// Not committed: some members could not decode the command, for example because their program lacks its variant.
     /// See [changing the state machine](crate::manual::changing_the_state_machine).
@@ -133,6 +135,11 @@ pub enum ProposeError {
 }
 
 impl ProposeError {
+    /// The engine's refusal. A driver knows how versions are committed, and corrects `is_manual`.
+    pub(crate) fn needs_version(required: u32, current: u32) -> Self {
+        Self::VersionRequired { required, current, is_manual: false }
+    }
+
     /// Whether the command took effect. Only [`ResponseLost`](Self::ResponseLost) is [`Outcome::Done`].
     pub fn outcome(&self) -> Outcome {
         match self {
@@ -157,6 +164,18 @@ impl ProposeError {
             Self::ResponseLost => Outcome::Done,
         }
     }
+}
+
+fn version_remedy(required: u32, is_manual: bool) -> String {
+    if is_manual {
+        return format!(
+            "`manual_version_commit` is set, so commit the version with `quorate-admin commit-version {required}` or \
+             `Node::commit_version`, which names any member that is not ready"
+        );
+    }
+    "upgrade or remove the older members, which `Node::members` and `quorate-admin members` show, and check that none sets \
+     `format_revision` to 0"
+        .to_owned()
 }
 
 /// A failed read. Reads have no effect, so retrying is safe.

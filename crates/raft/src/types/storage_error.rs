@@ -25,7 +25,9 @@ pub enum StorageError {
     #[error("cannot open Raft storage: {0}")]
     Unavailable(String),
     /// The device is full, and the write may be partial. Free space and restart the node.
-    #[error("Raft storage is full (free space and restart the node): {0}")]
+    #[error(
+        "Raft storage is full: {0}; enlarge the volume or move other files off it, but delete none of the node's data, and restart the node"
+    )]
     Full(String),
 }
 

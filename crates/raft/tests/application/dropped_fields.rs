@@ -392,6 +392,27 @@ async fn a_rollback_tells_a_skipped_field_from_a_renamed_one() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_rollback_of_a_versioned_addition_is_no_error_and_leaves_no_report() {
+    program!(Old { entries: Map }, |it| &mut it.entries, {
+        const SCHEMA: Schema = Schema::exact();
+    });
+    program!(New { entries: Map, mode: Mode }, |it| &mut it.entries, {
+        const APPLICATION_VERSION: u32 = 1;
+        const SCHEMA: Schema = Schema::exact();
+    });
+    let mut group = filled::<Old>(|_| {}).await;
+    try_out::<New>(&mut group).await;
+    let log = quorate_test_support::warnings::Warnings::capture_from(tracing::Level::INFO);
+    let rolled_back = deploy::<Old>(&mut group, 3).await.unwrap();
+    pass(2).await;
+    assert!(log.contains("ignored the fields that a newer program has added"));
+    assert_eq!(log.count(tracing::Level::ERROR), 0);
+    assert!(rolled_back.dropped_fields().is_empty());
+    rolled_back.shutdown().await;
+    assert!(deploy::<New>(&mut group, 3).await.unwrap().dropped_fields().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_field_is_removed_in_two_steps_that_can_each_be_rolled_back() {
     program!(Used { entries: Map, flag: bool }, |it| &mut it.entries, {
         const SCHEMA: Schema = Schema::exact();

@@ -7,6 +7,7 @@ use quorate_raft::{
     AdminError, ApplyContext, Change, Config, Misconfiguration, Node, Outcome, ProposeError,
     SerdeStateMachine, StartError, StopReason,
 };
+use quorate_test_support::warnings::Warnings;
 use serde::{Deserialize, Serialize};
 
 use super::{pass, until};
@@ -116,6 +117,32 @@ async fn an_inserted_variant_and_a_new_field_need_no_version() {
     assert!(
         !super::drain(&mut events).iter().any(|event| matches!(event, quorate_raft::Event::Diverged { .. }))
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pending_manual_commit_is_named_and_the_commit_and_the_migration_are_logged() {
+    let log = Warnings::capture_from(tracing::Level::INFO);
+    let mut group = funded(|config| {
+        config.manual_version_commit = true;
+        *config = config.clone().of_service("bank");
+    })
+    .await;
+    let mut nodes = Vec::new();
+    for id in 1..=3 {
+        nodes.push(upgrade::<1>(&mut group, id).await);
+    }
+    pass(2).await;
+    for node in &nodes {
+        let error = node.propose(Command::Refund(5)).await.unwrap_err().to_string();
+        assert!(error.contains("commit-version 1") && !error.contains("older members"), "{error}");
+    }
+    assert!(!log.contains("version is committed") && !log.contains("migrated"));
+    nodes[0].commit_version(1).await.unwrap();
+    pass(1).await;
+    for id in 1..=3 {
+        log.assert_has(&format!("version is committed;service=\"bank\";group=0;node={id};version=1;"));
+        log.assert_has(&format!("migrated the state;service=\"bank\";group=0;node={id};from=0;to=1;"));
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -171,6 +171,8 @@ async fn a_second_process_with_a_live_id_is_reported_and_gets_no_vote() {
                 (true, MemberRole::Learner, version)
             );
         }
+        let displaced = quorate_raft::Handle::health(&nodes[id as usize - 1]).unwrap_err().to_string();
+        assert!(displaced.contains("a newer process has this node's ID"), "{displaced}");
         drop(second);
         soon(async { while nodes[id as usize - 1].read(|_| ()).await.is_err() {} }).await;
         assert!(nodes[id as usize - 1].status().voter);

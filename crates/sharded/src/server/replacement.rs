@@ -80,12 +80,19 @@ pub(super) fn without_majority(view: &Metadata, range: &Partition) -> String {
     let id = range.id();
     let group = view.groups[&id].id;
     let is_lost = |node: &u64| !view.answers(*node) || view.nodes[node].without_vote.contains(&group);
-    let lost =
-        Vec::from_iter(view.voters(range).into_iter().filter(is_lost).map(|node| format!("node {node}")));
+    let lost = Vec::from_iter(view.voters(range).into_iter().filter(is_lost));
+    let ids = Vec::from_iter(lost.iter().map(u64::to_string));
+    // `remove-node` refuses a node that runs under its old ID on a new disk.
+    let command =
+        if lost.iter().any(|node| view.nodes[node].without_vote.contains(&group) && view.answers(*node)) {
+            format!("sharded recover {id}")
+        } else {
+            format!("remove-node {} --lost", ids.join(" "))
+        };
     format!(
-        "{id} has no majority without the replicas of {}, so it cannot be repaired; start such a node with its directory, or \
-         accept the loss of writes with `quorate-admin sharded recover {id} --yes`",
-        lost.join(" and ")
+        "{id} has no majority without the replicas of node {}, so it cannot be repaired; start such a node with its directory, or \
+         accept the loss of writes with `quorate-admin {command} --yes`",
+        ids.join(" and node ")
     )
 }
 

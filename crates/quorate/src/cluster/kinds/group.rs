@@ -14,6 +14,7 @@ use quorate_driver::handle::{Replicated, Stop, Unhealthy, UnsafeToStop};
 use quorate_raft::members::{Change, Member, MemberRole, Members};
 use quorate_raft::recovery::offline::backup_service;
 use quorate_raft::recovery::{Backup, RecoveryError};
+use quorate_raft::seed::Doubt;
 use quorate_raft::{Log, Node, StateMachine};
 use tokio::time::timeout;
 
@@ -67,7 +68,7 @@ impl Cluster {
                 let restored = blocking(move || restore(backup, &service, log, node)).await?;
                 restored.map_err(|error| slot.failed(error))?;
             }
-            let mut config = self.config.raft(self.node_id(), group);
+            let mut config = self.config.raft(self.node_id(), group).of_service(name);
             if let Some(seed) = &mut config.seed {
                 seed.may_bootstrap &= admitted.may_bootstrap;
             }
@@ -84,7 +85,8 @@ impl Cluster {
         server: impl GroupServer,
     ) -> Result<(), Error> {
         node.name_service(slot.name());
-        slot.fill(Arc::new(Group { node: node.clone(), server, size: self.config.size })).await?;
+        let service = slot.name().to_owned();
+        slot.fill(Arc::new(Group { service, node: node.clone(), server, size: self.config.size })).await?;
         self.handles.add_raft(node);
         Ok(())
     }
@@ -104,6 +106,7 @@ fn restore(backup: StagedBackup, service: &str, log: Log, node: NodeId) -> Resul
 }
 
 struct Group<S: StateMachine, H> {
+    service: String,
     node: Node<S>,
     server: H,
     size: usize,
@@ -125,6 +128,10 @@ impl<S: StateMachine, H: GroupServer> Service for Group<S, H> {
     fn has_formed(&self) -> bool {
         // Nothing is durable while the first snapshot arrives.
         self.has_data() || self.node.status().leader.is_some()
+    }
+
+    fn is_missing_on_a_peer(&self) -> bool {
+        matches!(self.node.doubt(), Some(Doubt::NotStarted(_)))
     }
 
     fn health(&self) -> Result<(), Unhealthy> {
@@ -150,9 +157,15 @@ impl<S: StateMachine, H: GroupServer> Service for Group<S, H> {
         let change =
             Change::new().add_learner(self.node.id(), "").add_voter(spare, "").if_version(members.version);
         match timeout(HAND_OVER_TIMEOUT, self.node.change_members(change)).await {
-            Ok(Ok(_)) => tracing::info!(%spare, "gave this node's vote to a spare, before a stop"),
-            Ok(Err(error)) => tracing::warn!(%spare, %error, "cannot give this node's vote to a spare"),
-            Err(_) => tracing::warn!(%spare, "the spare has not taken this node's vote yet"),
+            Ok(Ok(_)) => {
+                tracing::info!(service = self.service, %spare, "gave this node's vote to a spare, before a stop")
+            }
+            Ok(Err(error)) => {
+                tracing::warn!(service = self.service, %spare, %error, "cannot give this node's vote to a spare")
+            }
+            Err(_) => {
+                tracing::warn!(service = self.service, %spare, "the spare has not taken this node's vote yet")
+            }
         }
     }
 

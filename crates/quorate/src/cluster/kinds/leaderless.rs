@@ -159,8 +159,14 @@ impl Cluster {
             }
         }
         let transport = Arc::downgrade(&transport);
-        slot.fill(Arc::new(Leaderless { store: store.clone(), node: self.node_id(), size, transport }))
-            .await?;
+        slot.fill(Arc::new(Leaderless {
+            service: name.to_owned(),
+            store: store.clone(),
+            node: self.node_id(),
+            size,
+            transport,
+        }))
+        .await?;
         Ok(store)
     }
 }

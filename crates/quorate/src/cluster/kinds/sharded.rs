@@ -51,7 +51,7 @@ impl Cluster {
     ) -> Result<quorate_sharded::Client<S>, Error> {
         require_strict(S::SCHEMA)?;
         let mut config = quorate_sharded::Config::new(self.node_id(), quorate_raft::Seed::default());
-        config.raft = self.config.raft(self.node_id(), 0);
+        config.raft = self.config.raft(self.node_id(), 0).of_service(name);
         if let Some(seed) = &mut config.raft.seed {
             // The service has an autopilot of its own, unless `tune` has changed this one.
             let untuned =

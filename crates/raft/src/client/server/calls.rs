@@ -212,7 +212,8 @@ impl Responder {
         // An older server would not decode such a command, or would drop its new fields.
         let current = ready(&self.node).await?.application_version;
         if required > current {
-            return Err(ProposeError::VersionRequired { required, current }.into());
+            let is_manual = self.node.commits_versions_manually;
+            return Err(ProposeError::VersionRequired { required, current, is_manual }.into());
         }
         let prepared = (application.prepare)(&self.node, caller, &bytes)?;
         // A slice keeps the transport's whole buffer.

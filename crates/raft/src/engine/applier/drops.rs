@@ -9,17 +9,28 @@ pub(crate) struct Drops {
     pub(crate) has_read_data: bool,
     /// For `Schema::strict`: whether the node has joined with no data. The same is then assumed for commands, which name no author.
     pub(crate) has_joined_empty: bool,
-    /// What was dropped since the last report.
+    /// What was dropped since the last report. Its `is_from_newer` says that all those fields are known to be unused additions.
     unreported: Dropped,
+}
+
+/// What the dropped fields held.
+#[derive(Clone, Copy, PartialEq)]
+enum Source {
+    Data,
+    /// The initial values of the fields that an uncommitted version has added to its state.
+    UnusedAdditions,
 }
 
 impl Drops {
     /// Fails with the fields' names if the schema refuses to drop them from a state.
     pub(super) fn admit_snapshot(&mut self, dropped: Dropped) -> Result<(), String> {
+        // Only a strict schema looks for absent fields, which tell an addition from a rename.
+        let are_additions = dropped.is_from_newer && dropped.schema.is_strict() && dropped.absent.is_empty();
+        let source = if are_additions { Source::UnusedAdditions } else { Source::Data };
         if self.has_read_data && !dropped.is_upgrade {
-            return self.admit(dropped.allowing_additions());
+            return self.admit(dropped.allowing_additions(), source);
         }
-        self.admit(dropped)
+        self.admit(dropped, source)
     }
 
     /// The same for a logged command.
@@ -32,11 +43,16 @@ impl Drops {
         } else if self.has_read_data || self.has_joined_empty {
             dropped = dropped.allowing_additions();
         }
-        self.admit(dropped)
+        // A command that sets a field uses that field, whichever version has added it.
+        self.admit(dropped, Source::Data)
     }
 
-    fn admit(&mut self, dropped: Dropped) -> Result<(), String> {
+    fn admit(&mut self, dropped: Dropped, source: Source) -> Result<(), String> {
         dropped.check()?;
+        if !dropped.is_empty() {
+            self.unreported.is_from_newer = source == Source::UnusedAdditions
+                && (self.unreported.is_empty() || self.unreported.is_from_newer);
+        }
         for field in &dropped.fields {
             self.unreported.note(field);
         }

@@ -29,6 +29,12 @@ impl ApplyState {
 
 #[cfg(feature = "driver")]
 impl AnyApplier {
+    /// The application version to which the state has been migrated.
+    #[inline]
+    pub(crate) fn state_version(&self) -> u32 {
+        self.state.checkpoint.ledger.application.unwrap_or(0)
+    }
+
     /// Tries the migration to this program's version, and leaves the state as it is. Returns the state's version, or why the
     /// migration has failed.
     pub(crate) fn try_migration(&mut self) -> Result<Result<u32, String>, ApplyError> {

@@ -30,6 +30,7 @@ use crate::engine::{
     Answers, AnyApplier, ApplyError, EngineInput, Event, Input, SnapshotReader, Snapshots, Status,
 };
 use crate::node::feed::buffer::{self, Buffer, Emitted};
+use crate::node::logging::{Origin, log};
 use crate::node::stop::{Stop, StopReason, guarded, panicked};
 use crate::storage::{Damage, StorageError};
 use crate::types::entry::Index;
@@ -40,6 +41,7 @@ use crate::types::error::{ProposeError, ReadError};
 /// Work that may take long moves the state machine to the blocking pool. Meanwhile the task fails the calls that
 /// reach their deadline.
 pub(super) struct Worker {
+    pub(super) origin: Origin,
     pub(super) jobs: queue::Receiver<Job>,
     /// Jobs that were taken from the queue to look at their deadlines.
     pub(super) backlog: VecDeque<Job>,
@@ -119,6 +121,7 @@ impl Worker {
                 Some(job) if self.is_damaged && !matches!(job, Job::Restore(_)) => self.refuse(job),
                 Some(Job::Apply(batch, mut replies)) => {
                     let outcome;
+                    let version = applier.state_version();
                     let slots = Vec::from_iter(replies.iter_mut().map(|reply| reply.as_mut()?.slot.take()));
                     let apply = |applier: &mut AnyApplier| buffer::collect(|| applier.apply(batch, slots));
                     if on_pool {
@@ -134,6 +137,15 @@ impl Worker {
                         self.refuse(Job::Apply(Vec::new(), replies));
                         continue;
                     };
+                    if applier.state_version() > version {
+                        log!(
+                            info,
+                            self.origin,
+                            from = version,
+                            to = applier.state_version(),
+                            "migrated the state"
+                        );
+                    }
                     self.finish_batch(&mut applier, replies, answers, events)?;
                 }
                 Some(Job::Read(read, _)) if !on_pool => {
@@ -176,8 +188,8 @@ impl Worker {
         events: Emitted,
     ) -> Result<(), StopReason> {
         let applied = applier.applied().index;
-        if let Some(fields) = applier.state.drops.take_fields() {
-            if let Some(report) = self.findings.dropped(fields, applied, None) {
+        if let Some(dropped) = applier.state.drops.take() {
+            if let Some(report) = self.findings.dropped(dropped, applied, None) {
                 self.inbox.complete(report);
             }
         }
@@ -299,6 +311,9 @@ impl Worker {
                 let (applier, tried) =
                     self.run_blocking(applier, no_replies, AnyApplier::try_migration).await?;
                 if let Some(result) = tried {
+                    if result.is_ok() {
+                        log!(info, self.origin, "the trial of this program's migration has passed");
+                    }
                     inbox.complete(self.findings.tried(result));
                 }
                 applier

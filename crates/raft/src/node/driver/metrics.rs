@@ -72,7 +72,9 @@ impl Metrics {
             Event::ReplicaKept { .. } => self.clear_diverged(),
             Event::SnapshotInstalled { .. } => self.snapshots_installed.increment(1),
             Event::Misconfigured(_) | Event::RollbackDetected { .. } => self.misconfigurations.increment(1),
-            Event::FieldsDropped { fields, .. } => self.dropped_fields.increment(fields.len() as u64),
+            Event::FieldsDropped { fields, are_unused: false, .. } => {
+                self.dropped_fields.increment(fields.len() as u64)
+            }
             Event::SnapshotFailed { .. } => self.snapshots_failed.increment(1),
             Event::Damaged { .. } | Event::Quarantined { .. } => self.damage.increment(1),
             Event::Diverged { .. } if self.quarantines => self.divergences.increment(1),

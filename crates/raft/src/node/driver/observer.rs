@@ -5,10 +5,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use quorate_core::NodeId;
 use quorate_driver::handle::Publisher;
-use tracing::{debug, error, info, warn};
 
 use crate::engine::status::Availability;
 use crate::engine::{Event, Status};
+use crate::node::logging::{Origin, log};
 use crate::types::config::Config;
 use crate::types::error::Misconfiguration;
 use crate::types::membership::Members;
@@ -16,7 +16,7 @@ use crate::types::read_token::ReadToken;
 use crate::types::seed::{Doubt, Reason};
 
 pub(super) struct Observer {
-    pub(super) node: NodeId,
+    pub(super) origin: Origin,
     /// The nodes with which this one would form a cluster if their disks were empty.
     initial_members: Vec<NodeId>,
     has_seed: bool,
@@ -34,7 +34,7 @@ pub(super) struct Observer {
 impl Observer {
     pub(super) fn new(config: &Config, status: Status, token: ReadToken) -> Self {
         Self {
-            node: config.node,
+            origin: Origin::of(config),
             initial_members: if config.grows { Vec::new() } else { config.initial_members() },
             has_seed: config.seed.is_some(),
             publisher: Arc::new(Publisher::new(status)),
@@ -55,6 +55,10 @@ impl Observer {
             self.was_ready.store(true, Ordering::Relaxed);
         }
         let is_newly_disputed = status.is_disputed && !self.status.is_disputed;
+        if status.application_version > self.status.application_version {
+            let version = status.application_version;
+            log!(info, self.origin, version, "the application version is committed");
+        }
         self.status = status;
         publish(&self.publisher, |published| {
             let status = Status { applied: status.applied.max(published.applied), ..status };
@@ -83,101 +87,141 @@ impl Observer {
     }
 
     fn log(&self, event: &Event) {
-        let node = self.node;
+        let origin = &self.origin;
         match event {
-            Event::LeaderChanged { term, leader: Some(leader) } => info!(%node, term, %leader, "new leader"),
-            Event::LeaderChanged { term, leader: None } => info!(%node, term, "no leader is known"),
-            Event::SnapshotInstalled { last } => info!(%node, %last, "installed a snapshot"),
+            Event::LeaderChanged { term, leader: Some(leader) } => {
+                log!(info, origin, term, %leader, "new leader")
+            }
+            Event::LeaderChanged { term, leader: None } => log!(info, origin, term, "no leader is known"),
+            Event::SnapshotInstalled { last } => log!(info, origin, %last, "installed a snapshot"),
             Event::SnapshotRefused { node: peer, .. } => {
-                warn!(%node, %peer, "a follower refused the snapshot; raise its snapshot_bytes_max");
+                log!(warn, origin, %peer, "a follower refused the snapshot; raise its snapshot_bytes_max");
             }
             Event::StoreChanged { node: voter, known, now } => {
-                warn!(%node, %voter, %known, %now, "a voter has a new disk and is a learner until promoted");
+                log!(warn, origin, %voter, %known, %now, "a voter has a new disk and is a learner until promoted");
             }
-            Event::RollbackDetected { acknowledged, last } => warn!(
-                %node, acknowledged, last,
+            Event::RollbackDetected { acknowledged, last } => log!(
+                warn,
+                origin,
+                acknowledged,
+                last,
                 "the disk lacks acknowledged entries (restored from a copy?); catching up as a learner"
             ),
             Event::FaultToleranceChanged { voters, unavailable } if unavailable.is_empty() => {
-                info!(%node, voters, "all voters are available again");
+                log!(info, origin, voters, "all voters are available again");
             }
             Event::FaultToleranceChanged { voters, unavailable } => {
                 let further_failures_tolerated = ((voters - 1) / 2).saturating_sub(unavailable.len());
-                warn!(
-                    %node, voters, ?unavailable, further_failures_tolerated,
+                log!(
+                    warn,
+                    origin,
+                    voters,
+                    ?unavailable,
+                    further_failures_tolerated,
                     "fault tolerance is reduced; restart or replace the unavailable voters"
                 );
             }
             Event::MembersChanged(members) => self.log_members(members),
             // `Event::Waiting` says what such a node waits for.
             Event::Misconfigured(problem @ Misconfiguration::NotMember { .. }) if self.has_seed => {
-                debug!(%node, "{problem}")
+                log!(debug, origin, "{problem}")
             }
-            Event::Misconfigured(problem) => error!(%node, "{problem}"),
-            Event::Diverged { node: replica, index } => error!(
-                %node, %replica, index,
+            Event::Misconfigured(problem) => log!(error, origin, "{problem}"),
+            Event::Diverged { node: replica, index } => log!(error, origin, %replica, index,
                 "a replica's state differs from the others'; make `apply` deterministic, then choose the state to keep \
                  with `quorate-admin keep-replica`"
             ),
-            Event::Disputed { advice } => error!(%node, "{advice}"),
+            Event::Disputed { advice } => log!(error, origin, "{advice}"),
             Event::ReplicaKept { node: kept } => {
-                info!(%node, %kept, "the replicas have the state that was kept")
+                log!(info, origin, %kept, "the replicas have the state that was kept")
             }
             Event::StateBackedUp { index, backup: Some(backup) } => {
-                warn!(%node, index, backup, "backed up this node's state before its rebuild")
+                log!(warn, origin, index, backup, "backed up this node's state before its rebuild")
             }
             Event::StateBackedUp { index, backup: None } => {
-                warn!(%node, index, "this node's state is rebuilt without a backup, because its storage keeps none")
+                log!(
+                    warn,
+                    origin,
+                    index,
+                    "this node's state is rebuilt without a backup, because its storage keeps none"
+                )
             }
-            Event::BackupFailed { index, reason } => error!(%node, index, "{reason}"),
-            Event::Damaged { cause } => error!(%node, %cause, "stored data is corrupt; check the disk"),
+            Event::BackupFailed { index, reason } => log!(error, origin, index, "{reason}"),
+            Event::Damaged { cause } => log!(error, origin, %cause, "stored data is corrupt; check the disk"),
             Event::Quarantined { cause } => {
-                error!(%node, %cause, "quarantined until a peer rebuilds the state")
+                log!(error, origin, %cause, "quarantined until a peer rebuilds the state")
             }
             Event::LogSetAside => {
-                warn!(%node, "renamed the corrupt log's files; rejoining as a replaced disk")
+                log!(warn, origin, "renamed the corrupt log's files; rejoining as a replaced disk")
             }
-            Event::Rebuilt => info!(%node, "the state is rebuilt"),
+            Event::Rebuilt => log!(info, origin, "the state is rebuilt"),
             Event::SnapshotFailed { reason } => {
-                error!(%node, %reason, "no snapshot was taken, so the log keeps growing")
+                log!(error, origin, %reason, "no snapshot was taken, so the log keeps growing")
             }
-            Event::FieldsDropped { fields, index, backup } => error!(
-                %node, ?fields, index, backup,
-                "dropped stored fields that this program's types lack; go back to the older program, or declare the removal \
+            Event::FieldsDropped { fields, index, backup, are_unused: true } => log!(
+                info,
+                origin,
+                ?fields,
+                index,
+                backup,
+                "ignored the fields that a newer program has added; its application version is not committed, so they are not in use"
+            ),
+            Event::FieldsDropped { fields, index, backup, are_unused: false } => log!(
+                error,
+                origin,
+                ?fields,
+                index,
+                backup,
+                "dropped stored fields that this program's types lack; run a program that has them, or declare the removal \
                  with `Schema::removed`"
             ),
             Event::MigrationFailed { version, reason } => {
-                error!(%node, version, %reason, "the trial of the migration failed; go back to the older program")
+                log!(error, origin, version, %reason, "the trial of the migration failed; go back to the older program")
             }
             Event::ClockAhead { by } => {
-                warn!(%node, ?by, "this leader's clock is ahead of a majority's; stamping the majority's time");
+                log!(
+                    warn,
+                    origin,
+                    ?by,
+                    "this leader's clock is ahead of a majority's; stamping the majority's time"
+                );
             }
             Event::Waiting(
                 doubt @ (Doubt::Listening | Doubt::TooFew { .. } | Doubt::OtherView(_) | Doubt::NotAdded(_)),
             ) => {
-                info!(%node, "waiting: {doubt}")
+                log!(info, origin, "waiting: {doubt}")
             }
-            Event::Waiting(doubt) => warn!(%node, "waiting: {doubt}"),
+            Event::Waiting(doubt) => log!(warn, origin, "waiting: {doubt}"),
             Event::Decided(decision)
                 if decision.error.is_some() || decision.reason == Reason::QuorumAtRisk =>
             {
-                warn!(%node, "decision: {decision}")
+                log!(warn, origin, "decision: {decision}")
             }
-            Event::Decided(decision) => info!(%node, "decision: {decision}"),
-            event => debug!(%node, ?event),
+            Event::Decided(decision) => log!(info, origin, "decision: {decision}"),
+            event => log!(debug, origin, ?event),
         }
     }
 
     fn log_members(&self, members: &Members) {
-        let node = self.node;
+        let origin = &self.origin;
         let configured = &self.initial_members;
         let voters: Vec<_> = members.voters().collect();
-        info!(%node, version = members.version, ?voters, members = members.nodes.len(), "membership committed");
+        log!(
+            info,
+            origin,
+            version = members.version,
+            ?voters,
+            members = members.nodes.len(),
+            "membership committed"
+        );
         let differs = voters.iter().any(|voter| !configured.contains(voter))
             || configured.iter().any(|listed| members.get(*listed).is_none());
         if differs && !configured.is_empty() && members.nodes.iter().all(|member| !member.changing) {
-            warn!(
-                %node, ?configured, ?voters,
+            log!(
+                warn,
+                origin,
+                ?configured,
+                ?voters,
                 "the configured member list differs from the cluster's and is ignored; update it, or make a \
                  membership change"
             );

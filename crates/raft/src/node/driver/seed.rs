@@ -6,6 +6,7 @@
 
 mod agreement;
 mod autopilot;
+mod failure;
 mod finding;
 mod introduction;
 mod leader;
@@ -23,6 +24,8 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
+use self::failure::Failure;
+pub(crate) use self::failure::FailureNotice;
 use self::introduction::Introduction;
 use super::{RaftHost, Request};
 use crate::engine::status::Availability;
@@ -35,7 +38,7 @@ use crate::types::seed::{Disagreement, Doubt, Seed};
 /// What the task asks of the engine's task.
 pub(crate) enum SeedRequest {
     /// Hands over the task, which ends with the node.
-    Own(JoinHandle<()>),
+    Own(JoinHandle<()>, Box<FailureNotice>),
     Overview(oneshot::Sender<Overview>),
     Form(Formation),
     /// All expected processes have answered, and none has a log. It has their number.
@@ -49,6 +52,7 @@ pub(crate) enum SeedRequest {
 #[derive(Clone)]
 pub(crate) struct Seeding {
     pub(crate) has_autopilot: bool,
+    interval: Duration,
     state: Arc<Mutex<SeedState>>,
 }
 
@@ -135,8 +139,10 @@ impl Seeding {
         };
         let shared = Self {
             has_autopilot: seed.autopilot.is_some(),
+            interval: seed.interval,
             state: Arc::new(Mutex::new(SeedState { own, ..SeedState::default() })),
         };
+        let notice = Box::new(FailureNotice::new(config, Arc::clone(&transport), shared.clone()));
         let task = Task {
             config: config.clone(),
             seed,
@@ -155,7 +161,7 @@ impl Seeding {
             join(task.find_leader(&first), task.manage_members()).await;
         });
         let abort = task.abort_handle();
-        if driver.send(Request::Seed(SeedRequest::Own(task))).is_err() {
+        if driver.send(Request::Seed(SeedRequest::Own(task, notice))).is_err() {
             abort.abort();
         }
         Some(shared)
@@ -163,6 +169,19 @@ impl Seeding {
 
     pub(crate) fn doubt(&self) -> Option<Doubt> {
         self.lock().doubt.clone()
+    }
+
+    /// Why a peer has stopped, if it has said so and has not been heard since.
+    pub(crate) fn failure_of(&self, node: NodeId) -> Option<Failure> {
+        self.lock().heard.get(&node)?.introduction.failure
+    }
+
+    /// Whether a process without a log is asking to be added.
+    pub(crate) fn has_empty_peer(&self) -> bool {
+        let is_waiting = |heard: &Heard| {
+            heard.introduction.instance.is_none() && heard.at.elapsed() <= WAITING_INTERVALS * self.interval
+        };
+        self.lock().heard.values().any(is_waiting)
     }
 
     pub(crate) fn disagreements(&self) -> Vec<Disagreement> {
@@ -278,5 +297,7 @@ impl Task {
 }
 
 const HEARD_MAX: usize = 1024;
+/// For how many of the seed's intervals an empty node counts as waiting. It pauses for up to five between two searches.
+const WAITING_INTERVALS: u32 = 15;
 /// How many of the seed's intervals pass between two searches of a leader.
 const LEADER_SEARCH: u32 = 30;

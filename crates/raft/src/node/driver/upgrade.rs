@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::io::Read;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use quorate_core::schema::Dropped;
+
 use crate::engine::tasks::{Completion, SnapshotDone};
 use crate::engine::{AnyApplier, ApplyError, EngineInput, Event, SnapshotReader, Snapshots};
 use crate::node::recovery::Backup;
@@ -18,6 +20,8 @@ pub(crate) struct Findings(Mutex<Found>);
 #[derive(Debug, Default)]
 pub(crate) struct Found {
     pub(crate) dropped_fields: BTreeSet<String>,
+    /// The fields of an uncommitted version that have been reported.
+    unused_fields: BTreeSet<String>,
     pub(crate) migration_failure: String,
 }
 
@@ -36,18 +40,21 @@ impl Findings {
     /// The input that reports these fields, unless it would say nothing new.
     pub(super) fn dropped(
         &self,
-        fields: Vec<String>,
+        dropped: Dropped,
         index: Index,
         backup: Option<String>,
     ) -> Option<EngineInput> {
-        let known = &mut self.lock().dropped_fields;
+        let are_unused = dropped.is_from_newer;
+        let fields = Vec::from_iter(dropped.fields);
+        let found = &mut *self.lock();
+        let known = if are_unused { &mut found.unused_fields } else { &mut found.dropped_fields };
         let count = known.len();
         known.extend(fields.iter().take(FIELDS_MAX - count).cloned());
         let is_news = known.len() > count || (backup.is_some() && !fields.is_empty());
         if !is_news {
             return None;
         }
-        Some(done(Completion::Report(Box::new(Event::FieldsDropped { fields, index, backup }))))
+        Some(done(Completion::Report(Box::new(Event::FieldsDropped { fields, index, backup, are_unused }))))
     }
 
     pub(super) fn tried(&self, result: Result<u32, String>) -> EngineInput {
@@ -66,12 +73,14 @@ impl Findings {
         applier.restore(snapshot)?;
         let Some(dropped) = applier.state.drops.take() else { return Ok(None) };
         let index = applier.applied().index;
-        let fields = Vec::from_iter(dropped.fields);
+        // Later processes report the fields in a backup's name as lost.
+        let lost =
+            if dropped.is_from_newer { Vec::new() } else { Vec::from_iter(dropped.fields.iter().cloned()) };
         let backup = match snapshots.files() {
-            Some(files) => files.keep_backup(index, &fields, &as_backup(again)?.to_bytes())?,
+            Some(files) => files.keep_backup(index, &lost, &as_backup(again)?.to_bytes())?,
             None => None,
         };
-        Ok(self.dropped(fields, index, backup))
+        Ok(self.dropped(dropped, index, backup))
     }
 }
 

@@ -15,7 +15,8 @@ pub(super) fn damaged(what: &str, error: impl fmt::Display) -> StorageError {
 /// Maps an error from a write or sync.
 pub(super) fn failed(error: WalError) -> StorageError {
     match error {
-        WalError::Full { .. } => StorageError::Full(text(&error)),
+        // The WAL's own advice is for a caller that keeps running.
+        WalError::Full { bytes, .. } => StorageError::Full(format!("the disk has no room for {bytes} bytes")),
         _ => StorageError::Failed(text(&error)),
     }
 }

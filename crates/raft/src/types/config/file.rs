@@ -21,7 +21,7 @@ serde_config! {
     #[serde(rename = "Config", expecting = "a Raft config", default, deny_unknown_fields)]
     struct File for Config except {
         node: _, bootstrap: _, addresses: _, bootstrap_requires_all: _,
-        repeated: _, grows: _, campaigns_first: _, configuration_bytes_max: _, entry_bytes_max: _,
+        service: _, repeated: _, grows: _, campaigns_first: _, configuration_bytes_max: _, entry_bytes_max: _,
     } extra {
         node: Option<NodeId>,
         members: Option<Vec<Member>>,

@@ -47,8 +47,8 @@ pub enum Misconfiguration {
     },
     /// So many voters have lost their storage that no leader can be elected.
     #[error(
-        "no majority is left because these voters have lost their storage: {}; mount their volumes, or use \
-         forced recovery", list(.wiped, ", ")
+        "no majority is left because these voters have lost their storage: {}; mount their volumes, or if those are lost, \
+         use forced recovery (`quorate-admin recover`) or restore a backup", list(.wiped, ", ")
     )]
     #[non_exhaustive]
     MajorityLost {

@@ -79,4 +79,10 @@ pub enum Doubt {
         "the process at {0} answers, but has not started this service or group; if it has finished starting, check the name"
     )]
     NotStarted(String),
+    /// The named node has a cluster's log, but no member that answers has a leader, which alone could add this node.
+    #[error(
+        "node {0} has a cluster, but no leader to add this node; start a majority of its voters with their directories, or if those \
+         are lost, use `quorate-admin recover` or restore a backup"
+    )]
+    NoLeader(NodeId),
 }

@@ -18,6 +18,7 @@ use crate::cluster::stopping::is_running;
 use crate::cluster::{Handle, Replicated};
 
 pub(super) struct Leaderless {
+    pub(super) service: String,
     pub(super) store: Store,
     pub(super) node: NodeId,
     pub(super) size: usize,
@@ -73,7 +74,18 @@ impl Service for Leaderless {
     }
 
     fn health(&self) -> Result<(), Unhealthy> {
-        self.store.health()
+        let why = match self.store.health() {
+            Err(why) if !why.is_stopped() => why,
+            health => return health,
+        };
+        if self.transport.upgrade().is_some_and(|transport| transport.duplicate_nodes().contains(&self.node))
+        {
+            return Err(Unhealthy::new(format!("{why}; {DISPLACED}")));
+        }
+        // The store names the command for a store alone, which would leave the nodes in the other services.
+        Err(Unhealthy::new(
+            why.to_string().replace("quorate-admin quorum remove-node", "quorate-admin remove-node"),
+        ))
     }
 
     async fn members(&self) -> Result<Vec<NodeId>, BoxError> {
@@ -93,9 +105,17 @@ impl Service for Leaderless {
         }
         // The members complete a change that they have agreed on, so the caller can check its own deadline meanwhile.
         match timeout(HAND_OVER_TIMEOUT, self.store.remove_node(self.node)).await {
-            Ok(Ok(_)) => tracing::info!("gave this node's keys to the other members, before a stop"),
-            Ok(Err(error)) => tracing::warn!(%error, "cannot give this node's keys to the other members"),
-            Err(_) => tracing::warn!("the other members have not taken this node's keys yet"),
+            Ok(Ok(_)) => tracing::info!(
+                service = self.service,
+                "gave this node's keys to the other members, before a stop"
+            ),
+            Ok(Err(error)) => {
+                tracing::warn!(service = self.service, %error, "cannot give this node's keys to the other members")
+            }
+            Err(_) => tracing::warn!(
+                service = self.service,
+                "the other members have not taken this node's keys yet"
+            ),
         }
     }
 
@@ -133,3 +153,4 @@ impl Service for Leaderless {
 /// The fewest replicas that have a quorum without one of them.
 const FAULT_TOLERANT_REPLICAS_MIN: usize = 3;
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);
+const DISPLACED: &str = "a newer process has this node's ID, so stop the one that was started by mistake";

@@ -3,6 +3,7 @@
 use super::Task;
 use super::introduction::Introduction;
 use crate::engine::Overview;
+use crate::node::logging::log;
 use crate::types::seed::{Disagreement, Seed};
 
 impl Task {
@@ -20,13 +21,11 @@ impl Task {
                 current.push(Disagreement { node, theirs, ours });
             }
         }
-        let node = self.config.node;
-        let group = self.config.group;
         for disagreement in current.iter().filter(|it| !state.disagreements.contains(it)) {
-            tracing::warn!(%node, group, "{disagreement}");
+            log!(warn, self.config, "{disagreement}");
         }
         #[cfg(feature = "metrics")]
-        metrics::gauge!("quorate_raft_disagreements", "node" => node.to_string(), "group" => group.to_string())
+        metrics::gauge!("quorate_raft_disagreements", "node" => self.config.node.to_string(), "group" => self.config.group.to_string())
             .set(current.len() as f64);
         state.disagreements = current;
     }

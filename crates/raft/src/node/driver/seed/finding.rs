@@ -193,12 +193,20 @@ impl Task {
         let state = &mut *self.shared.lock();
         let caller = state.recent(self.seed.interval).find(|(_, theirs)| theirs.instance.is_some());
         let caller = caller.map(|(node, _)| node);
+        // A member that is ready has a leader, even if it does not know that leader's address.
+        let is_led = |theirs: &Introduction| {
+            theirs.instance.is_some() && (theirs.leader.is_some() || !theirs.wants_to_join)
+        };
+        let has_leader = overview.status.leader.is_some()
+            || findings.nodes().any(|(_, theirs)| is_led(theirs))
+            || state.recent(self.seed.interval).any(|(_, theirs)| theirs.failure.is_none() && is_led(theirs));
         let SeedState { own, foreign, is_leaving, without_group, .. } = state;
         // The leader can add only a node that knows its own address.
         let not_added = |member| match own.address.is_empty() {
             _ if *is_leaving => Doubt::Left,
             true => Doubt::NotListed,
-            false => Doubt::NotAdded(member),
+            false if has_leader => Doubt::NotAdded(member),
+            false => Doubt::NoLeader(member),
         };
         let member = findings.nodes().find(|(_, theirs)| theirs.instance.is_some()).map(|(node, _)| node);
         let (formation, doubt) = if overview.status.last.index > 0 {

@@ -7,6 +7,7 @@ use bytes::{BufMut, Bytes};
 use quorate_core::NodeId;
 use quorate_core::wire::{Error, Reader};
 
+use super::failure::Failure;
 use crate::types::identity::Instance;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -27,6 +28,8 @@ pub(super) struct Introduction {
     pub(super) leader: Option<(NodeId, String)>,
     /// The number of voters that the node's autopilot would keep. Release 0.1.3 does not send it.
     pub(super) voters: Option<u8>,
+    /// Why the node is stopping. Release 0.1.4 does not send it.
+    pub(super) failure: Option<Failure>,
 }
 
 impl Introduction {
@@ -35,7 +38,8 @@ impl Introduction {
             | u8::from(self.wants_to_join) << 1
             | u8::from(self.leader.is_some()) << 2
             | u8::from(self.settles_caller) << 3
-            | u8::from(self.voters.is_some()) << 4;
+            | u8::from(self.voters.is_some()) << 4
+            | u8::from(self.failure.is_some()) << 5;
         let (leader, leader_address) = self.leader.clone().unwrap_or_default();
         let mut out = vec![VERSION, flags, self.size, self.priority];
         out.put_u64_le(Instance::encode(self.instance));
@@ -46,6 +50,7 @@ impl Introduction {
             out.put_slice(text.as_bytes());
         }
         out.extend(self.voters);
+        out.extend(self.failure.map(|failure| failure as u8));
         out.into()
     }
 
@@ -67,6 +72,7 @@ impl Introduction {
         let zone = text()?;
         let leader_address = text()?;
         let voters = if flags & 16 != 0 { Some(reader.u8()?) } else { None };
+        let failure = if flags & 32 != 0 { Some(Failure::decode(reader.u8()?)) } else { None };
         let leader = (flags & 4 != 0).then(|| (leader.into(), leader_address));
         let has_seen_cluster = flags & 1 != 0;
         let wants_to_join = flags & 2 != 0;
@@ -83,6 +89,7 @@ impl Introduction {
             zone,
             leader,
             voters,
+            failure,
         })
     }
 
@@ -127,6 +134,7 @@ mod tests {
             zone: "z".to_owned(),
             leader: Some((7.into(), "l".to_owned())),
             voters: None,
+            failure: None,
         }
     }
 
@@ -139,8 +147,8 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_round_trips_and_damage_causes_no_panic(number: u64, voters: Option<u8>, text in "\\PC{0,40}", at: prop::sample::Index, byte: u8) {
-            let introduction = Introduction { voters, ..sample(number, &text) };
+        fn it_round_trips_and_damage_causes_no_panic(number: u64, voters: Option<u8>, failure: Option<u8>, text in "\\PC{0,40}", at: prop::sample::Index, byte: u8) {
+            let introduction = Introduction { voters, failure: failure.map(Failure::decode), ..sample(number, &text) };
             let mut bytes = introduction.encode().to_vec();
             prop_assert_eq!(Introduction::decode(&bytes), Ok(introduction));
             let at = at.index(bytes.len());

@@ -2,7 +2,7 @@
 
 use quorate_core::NodeId;
 
-use super::Introduction;
+use super::{Failure, Introduction};
 use crate::types::identity::Instance;
 use crate::types::wire::frozen::assert_frozen;
 
@@ -30,6 +30,13 @@ fn each_flag_and_field_is_frozen() {
             (Introduction { wants_to_join: true, ..empty() }, &format!("02 {zeros}")),
             (Introduction { settles_caller: true, ..empty() }, &format!("08 {zeros}")),
             (Introduction { voters: Some(5), ..empty() }, &format!("10 {zeros} 05")),
+            (Introduction { failure: Some(Failure::Other), ..empty() }, &format!("20 {zeros} 00")),
+            (Introduction { failure: Some(Failure::StateMachine), ..empty() }, &format!("20 {zeros} 01")),
+            (Introduction { failure: Some(Failure::FullDisk), ..empty() }, &format!("20 {zeros} 02")),
+            (
+                Introduction { voters: Some(5), failure: Some(Failure::Storage), ..empty() },
+                &format!("30 {zeros} 05 03"),
+            ),
             (member, "04 03 04 0500000000000000 0600000000000000 0700000000000000 0100 61 0100 7a 0100 6c"),
         ],
     );
