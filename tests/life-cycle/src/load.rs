@@ -172,6 +172,11 @@ impl Load {
         self.lock().excuse.is_faulty = false;
     }
 
+    /// Whether calls may fail now.
+    pub fn is_faulty(&self) -> bool {
+        self.lock().excuse.is_faulty
+    }
+
     /// While `text` is set, a call may be refused as not done, with an error that contains that text.
     pub fn allow_refusal(&self, text: Option<&'static str>) {
         self.lock().excuse.refusal = text;
@@ -292,10 +297,14 @@ impl Load {
         let outcome = match &answer {
             Ok(()) => Outcome::Done,
             Err(Failure::Call { outcome, .. }) => *outcome,
-            Err(Failure::WrongAnswer(_)) => Outcome::Unknown,
+            Err(Failure::WrongAnswer(_) | Failure::Forgotten(_)) => Outcome::Unknown,
         };
         self.with_model(key, |model| model.end_write(write, outcome));
+        let faults = self.lock().faults;
+        let is_faulty = call.excuse.is_faulty || self.is_faulty();
+        self.with_model(key, |model| model.note_faults(faults, is_faulty));
         match answer {
+            Err(Failure::Forgotten(earlier)) if self.with_model(key, |model| model.may_forget(earlier)) => {}
             Ok(()) => *self.lock().acknowledged.entry(key.workload).or_default() += 1,
             Err(failure) => self.judge(&call, "write", &failure),
         }
@@ -313,7 +322,7 @@ impl Load {
     /// Reports a failure, unless it has an excuse.
     fn judge(&self, call: &Call, action: &str, failure: &Failure) {
         let property = match failure {
-            Failure::WrongAnswer(_) => Property::Consistent,
+            Failure::WrongAnswer(_) | Failure::Forgotten(_) => Property::Consistent,
             Failure::Call { outcome, text } => {
                 let state = self.lock();
                 let covers = |excuse: Excuse| excuse.covers(*outcome, text);

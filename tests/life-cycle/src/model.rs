@@ -18,6 +18,10 @@ pub(crate) struct Model {
     unknown: BTreeSet<u64>,
     /// How often the cluster was restored. A call that spans a restore proves nothing.
     restores: u32,
+    /// How many faults had begun at the end of the last write.
+    faults: u64,
+    /// The last write that a fault has overlapped or followed.
+    last_disturbed: u64,
 }
 
 /// A write in flight.
@@ -42,6 +46,8 @@ impl Model {
             refused: BTreeSet::new(),
             unknown: BTreeSet::new(),
             restores: 0,
+            faults: 0,
+            last_disturbed: 0,
         }
     }
 
@@ -54,6 +60,7 @@ impl Model {
         let floor_if_done = match self.workload.writes {
             Writes::Increment => self.floor + 1,
             Writes::Overwrite => self.sequence,
+            Writes::Nothing => 0,
         };
         Write { sequence: self.sequence, floor_if_done, restores: self.restores }
     }
@@ -66,6 +73,19 @@ impl Model {
             }
             _ => drop(self.unknown.insert(write.sequence)),
         }
+    }
+
+    /// Notes the faults at the end of a write.
+    pub(crate) fn note_faults(&mut self, faults: u64, is_faulty: bool) {
+        if is_faulty || faults != self.faults {
+            self.last_disturbed = self.sequence;
+        }
+        self.faults = faults;
+    }
+
+    /// Whether a fault may have erased what this write has left in memory.
+    pub(crate) fn may_forget(&self, sequence: u64) -> bool {
+        sequence <= self.last_disturbed
     }
 
     pub(crate) fn begin_read(&self) -> Read {

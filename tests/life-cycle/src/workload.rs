@@ -74,6 +74,8 @@ pub(crate) enum Writes {
     Increment,
     /// It stores its own sequence number.
     Overwrite,
+    /// It leaves the number at 0, and checks its own answer.
+    Nothing,
 }
 
 #[async_trait]
@@ -99,6 +101,8 @@ pub(crate) enum Failure {
     },
     /// The target itself has found the answer to be impossible.
     WrongAnswer(String),
+    /// The effect of the write with this sequence number is gone. The service keeps it only in memory, so a fault may lose it.
+    Forgotten(u64),
 }
 
 impl Failure {
@@ -119,6 +123,9 @@ impl Display for Failure {
         match self {
             Self::Call { outcome, text } => write!(f, "{outcome:?}: {text}"),
             Self::WrongAnswer(text) => f.write_str(text),
+            Self::Forgotten(sequence) => {
+                write!(f, "write {sequence} is forgotten, without a fault since then")
+            }
         }
     }
 }

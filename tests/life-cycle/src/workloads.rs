@@ -1,9 +1,13 @@
 //! The services of the application. To add one, write a file like these and list it in `SERVICES`.
 
 mod added;
+mod calls;
 mod discovery;
+mod jobs;
 mod kv;
 mod leaderless;
+mod locks;
+mod rate_limit;
 mod sharded;
 mod state_machine;
 
@@ -30,6 +34,10 @@ const SERVICES: &[&dyn Service] = &[
     &discovery::Registry,
     &added::Cache,
     &leaderless::Leaderless,
+    &locks::Locks,
+    &jobs::Jobs,
+    &rate_limit::RateLimit,
+    &calls::Calls,
 ];
 
 /// Starts all services of a release on a node.

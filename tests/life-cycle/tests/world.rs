@@ -15,6 +15,7 @@ use tempfile::TempDir;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
+use crate::backups;
 use crate::events::Event;
 use crate::observer::{Cause, Causes, Observer};
 
@@ -26,6 +27,7 @@ pub(crate) struct World {
     pub(crate) environment: Environment,
     /// The release that the deployment runs, apart from a canary.
     pub(crate) release: Release,
+    _backup_watch: JoinSet<()>,
     _backups: TempDir,
 }
 
@@ -68,7 +70,10 @@ impl Environment {
         disk.set_snapshot_load_time(self.snapshot_load_time.get());
         self.causes.add(number, Cause::Joining);
         let application = disk.scope(quorate_life_cycle::start(node, release)).await?;
-        node.schedule_backups(&application.kv, Backups::new(&self.backups, BACKUP_INTERVAL).keep(2))?;
+        node.schedule_backups(
+            &application.kv,
+            Backups::new(&self.backups, backups::INTERVAL).keep(backups::KEEP),
+        )?;
 
         let probed = node.clone();
         let is_ready = move || probed.health().is_ok();
@@ -105,8 +110,17 @@ impl World {
             load.open(format!("client {client}"), quorate_life_cycle::connect(&cluster.client())?, || true);
         }
         let rng = Rng::from_seed(seed).fork();
-        let world =
-            Self { cluster, load, causes, rng, environment, release: Release::Old, _backups: backups };
+        let watch = JoinSet::from_iter([backups::watch(environment.backups.clone(), load.clone())]);
+        let world = Self {
+            cluster,
+            load,
+            causes,
+            rng,
+            environment,
+            release: Release::Old,
+            _backup_watch: watch,
+            _backups: backups,
+        };
         world.settle().await?;
         sleep(Duration::from_secs(5)).await;
         Ok(world)
@@ -251,4 +265,3 @@ const FAULT_SURGE: Duration = Duration::from_millis(30);
 const STOP_SURGE_MAX: Duration = Duration::from_millis(300);
 /// The time goes into the calls, so they are rare except in a surge.
 const CALL_PAUSE: Duration = Duration::from_millis(1500);
-const BACKUP_INTERVAL: Duration = Duration::from_secs(20);

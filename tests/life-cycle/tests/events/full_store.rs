@@ -23,9 +23,10 @@ async fn run(world: &mut World) -> Result {
     if !matches!(grown, Err(Error::Full { .. })) {
         return Err(format!("a full store has answered {grown:?}").into());
     }
-    world.run_for(10).await;
-    let node = world.any_node();
-    world.deploy(node, world.release).await?;
+    // Each job's lock passes on, and the store stays full for longer than a backup may be late.
+    let nodes = world.shuffled_nodes();
+    world.roll(nodes, world.release).await?;
+    world.run_for(25).await;
     kv.set_bytes_max(usage.limits.bytes_max).await?;
     world.load.allow_refusal(None);
     Ok(())
