@@ -232,3 +232,20 @@ async fn a_local_node_starts_a_service_that_is_added_above_the_others() {
         cluster.stop().await.unwrap();
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_rate_limit_holds_on_a_network_as_slow_as_round_trip_says() {
+    let round_trip = Duration::from_millis(150);
+    let start_app = async |node: &Cluster| {
+        node.kv("kv").await?;
+        node.rate_limiter("api", Quota::new(1, 3600 * SECOND, 1).unwrap()).await
+    };
+    let cluster =
+        TestCluster::start_with(3, |config| config.round_trip = round_trip, start_app).await.unwrap();
+    cluster.set_round_trip(round_trip);
+    let mut admitted = 0;
+    for node in 0..3 {
+        admitted += usize::from(cluster.app(node).check("user").await.is_ok());
+    }
+    assert_eq!(admitted, 1);
+}

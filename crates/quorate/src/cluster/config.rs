@@ -344,4 +344,4 @@ pub(super) fn group_of(service: &str) -> Result<u64, InvalidConfig> {
 }
 
 /// The longest round trip that Raft's default timeouts suit.
-const DEFAULT_ROUND_TRIP: Duration = Duration::from_millis(30);
+pub(super) const DEFAULT_ROUND_TRIP: Duration = Duration::from_millis(30);

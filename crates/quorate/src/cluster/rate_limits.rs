@@ -8,6 +8,7 @@ use quorate_driver::handle::{ShutdownSignal, Task};
 use quorate_raft::members::Members;
 use quorate_resilience::distributed::{Config, DistributedLimiter, Limiters};
 
+use super::config::DEFAULT_ROUND_TRIP;
 use super::handles::Group;
 use super::{Cluster, Error, Handle};
 
@@ -17,7 +18,8 @@ impl Cluster {
     ///
     /// Call it on each node, with the same name and quota, after a Raft service has started. The keys are spread over that service's
     /// [`members`](Self::members), and follow a change within a second. Until this node has joined, it counts as the only member, so
-    /// serve requests only once it is [`ready`](Self::ready). A repeated call returns the same limiter.
+    /// serve requests only once it is [`ready`](Self::ready). A repeated call returns the same limiter. If you have raised
+    /// [`round_trip`](super::Config::round_trip), the limiter's `deadline` is at least three round trips.
     ///
     /// A limiter stores nothing and is not a service, so it does not affect the node's health. A stopping node hands its buckets to the
     /// other members and fetches them when it starts again, so a rolling deploy renews no quota. After the node has stopped, the limiter
@@ -45,7 +47,11 @@ impl Cluster {
         name: &str,
         config: impl Into<Config>,
     ) -> Result<DistributedLimiter, Error> {
-        let config = config.into();
+        let mut config = config.into();
+        if self.config.round_trip > DEFAULT_ROUND_TRIP {
+            // A check may wait for an earlier request to the same owner, and then for its own.
+            config.deadline = config.deadline.max(3 * self.config.round_trip);
+        }
         Ok(self.limiters().await?.limiter(name, config)?)
     }
 

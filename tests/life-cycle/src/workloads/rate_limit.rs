@@ -5,7 +5,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use quorate::cluster::Client;
 use quorate::core::Outcome;
-use quorate::resilience::distributed::DistributedLimiter;
+use quorate::resilience::distributed::{Config, DistributedLimiter};
 use quorate::resilience::rate_limit::Quota;
 
 use crate::Result;
@@ -16,7 +16,10 @@ pub(super) struct RateLimit;
 #[async_trait]
 impl Service for RateLimit {
     async fn start(&self, node: &Node<'_>) -> Result<Vec<Access>> {
-        let limiter = node.cluster.rate_limiter("daily", Quota::new(1, DAY, 1)?).await?;
+        let mut config = Config::new(Quota::new(1, DAY, 1)?);
+        // The manual asks for more than two round trips, and one event raises the round trip to 80 ms.
+        config.deadline = Duration::from_millis(240);
+        let limiter = node.cluster.rate_limiter("daily", config).await?;
         Ok(vec![Access::new(DAILY, Daily(limiter))])
     }
 
