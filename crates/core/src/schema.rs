@@ -4,6 +4,8 @@
 mod author;
 #[cfg(feature = "alloc")]
 mod dropped;
+#[cfg(feature = "schema")]
+mod ignored;
 #[cfg(feature = "alloc")]
 mod vocabulary;
 
@@ -11,6 +13,8 @@ mod vocabulary;
 pub use self::author::Author;
 #[cfg(feature = "alloc")]
 pub use self::dropped::{Dropped, is_permutation};
+#[cfg(feature = "schema")]
+pub use self::ignored::IgnoredFields;
 #[cfg(feature = "alloc")]
 pub use self::vocabulary::{Misfit, Shape, ShapeKind, Vocabulary};
 
@@ -33,7 +37,8 @@ pub use self::vocabulary::{Misfit, Shape, ShapeKind, Vocabulary};
 /// 3. A program may lose only the fields that it declares as [`removed`](Self::removed).
 /// 4. During a rolling upgrade of a replicated state machine, the older program ignores the fields that a higher
 ///    application version has added, so use those fields only once that version is committed.
-/// 5. A Raft leader refuses a command with a variant that a member lacks.
+/// 5. While its members run different application versions, a Raft cluster applies each command as the oldest program reads it.
+///    It refuses a command that this program cannot decode.
 ///
 /// `#[serde(other)]` declares that an enum may lose unknown variants, so do not use it in a value that you write back.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

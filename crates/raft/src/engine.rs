@@ -42,6 +42,7 @@ pub(crate) mod status;
 mod stop_checks;
 pub(crate) mod streams;
 pub(crate) mod tasks;
+mod transcoder;
 
 mod verification;
 mod versions;
@@ -172,6 +173,7 @@ impl Engine {
             fault_tolerance: self.parts.member_list.fault_tolerance(),
             availability,
             awaited: (availability == Availability::CatchingUp).then(|| self.awaited()),
+            has_newer_member: self.parts.vocabularies.has_newer_member(state),
         }
     }
 
@@ -253,7 +255,7 @@ impl Engine {
             Input::Deadline => self.check_deadlines(),
             Input::Propose { id, command } => {
                 let command = EncodedCommand { bytes: command, conditions: None, growth: 0 };
-                parts.proposals.propose(state, &parts.versions, id, command);
+                parts.proposals.propose(state, &parts.vocabularies, id, command);
             }
             Input::Read { id } => self.read(id, ReadLevel::Linearizable),
             Input::Persisted(id) => consensus.persisted(state, parts, id),
@@ -407,7 +409,7 @@ impl Core for Engine {
             EngineInput::Raft(input) => self.input(input),
             EngineInput::Received { from, envelope } => self.receive(from, envelope),
             EngineInput::Propose { id, command } => {
-                parts.proposals.propose(state, &parts.versions, id, command)
+                parts.proposals.propose(state, &parts.vocabularies, id, command)
             }
             EngineInput::Unsent(envelope) => parts.proposals.unsent(state, &envelope),
             EngineInput::Read { id, level } => self.read(id, level),

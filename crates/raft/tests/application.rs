@@ -8,6 +8,7 @@ mod encoding;
 mod generated_types;
 mod idle_sessions;
 mod new_commands;
+mod oldest_program;
 mod poison;
 mod trials;
 mod versions;

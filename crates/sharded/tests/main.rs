@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "the helpers of tests may panic")]
 
 mod backups;
+mod canaries;
 mod clients;
 mod cluster;
 mod damage;

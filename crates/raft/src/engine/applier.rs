@@ -22,6 +22,7 @@ pub(crate) use self::any::AnyApplier;
 #[cfg(feature = "driver")]
 pub(crate) use self::any::History;
 use self::machine::Machine;
+pub(super) use self::poison::caught;
 #[cfg(feature = "driver")]
 pub(crate) use self::poison::{panic_text, recorded_poison};
 use self::replicated::ApplyState;

@@ -5,9 +5,10 @@ use quorate_core::NodeId;
 use super::consensus::replication;
 use super::handshake::Sender;
 use super::parts::Parts;
+use super::proposals::Forward;
 use super::sleep::{self, Wake};
 use super::{Engine, Event, admin, admission, member_list};
-use crate::types::envelope::{Contents, Control, ControlMessage, Envelope, Hello};
+use crate::types::envelope::{Contents, Control, ControlMessage, Envelope, Hello, Program, Transcoding};
 
 impl Engine {
     /// Handles a peer's message, and sleeps or wakes accordingly.
@@ -49,7 +50,8 @@ impl Engine {
             Control::Repair(message) => return self.repair_received(sender, message),
             // A removed node hears of no new term, but must still learn how its calls ended.
             Control::Query { .. } | Control::StopCheck(..) => true,
-            Control::Vocabulary { .. } => true,
+            Control::Vocabulary { .. }
+            | Control::Transcoding(Transcoding::Request { .. } | Transcoding::Reply { .. }) => true,
             Control::Report { .. } => sender.term >= self.state.term(),
             _ => sender.term == self.state.term(),
         };
@@ -79,8 +81,12 @@ impl Engine {
                 stop_checks.received(&mut self.state, versions, &status, sender, number, step);
             }
             Control::Vocabulary { boot, is_reply, bytes } => {
-                parts.vocabularies.received(state, from, boot, is_reply, bytes);
+                let is_new_process = parts.vocabularies.received(state, from, boot, is_reply, bytes);
+                if is_new_process {
+                    parts.proposals.forget_oldest();
+                }
             }
+            Control::Transcoding(step) => self.transcoding_received(from, step),
             Control::PartlyForwarded { boot, sequence, first, unfit }
                 if from_leader && boot == state.boot =>
             {
@@ -116,6 +122,32 @@ impl Engine {
                     parts.verification.note_dissent(from, sender.store);
                 }
                 state.event(Event::Diverged { node, index });
+            }
+            _ => {}
+        }
+    }
+
+    fn transcoding_received(&mut self, from: NodeId, step: Transcoding) {
+        let Self { state, consensus, parts } = self;
+        let Parts { proposals, vocabularies, clocks, transcoder: Some(own), .. } = parts else { return };
+        match step {
+            Transcoding::Returned { boot, sequence, oldest, commands }
+                if state.leader() == Some(from) && boot == state.boot =>
+            {
+                proposals.returned(state, sequence, oldest, &commands);
+            }
+            // Neither the log nor the state machine is involved, so a member that lags or has stalled replies at once.
+            Transcoding::Request { boot, number, version, commands } if own.version < version => {
+                let results = own.transcode_all(state, commands);
+                let reply = Transcoding::Reply { boot, number, version: own.version, results };
+                state.send_control(from, Control::Transcoding(reply));
+            }
+            Transcoding::Reply { boot, number, version, results } if boot == state.boot => {
+                proposals.transcoded(state, own, Program { node: from, version }, number, results);
+            }
+            Transcoding::Forward { boot, sequence, transcoder, commands } => {
+                let forward = Forward { from, boot, sequence, transcoder: Some(transcoder), commands };
+                proposals.forward_received(state, consensus, vocabularies, clocks, forward);
             }
             _ => {}
         }

@@ -149,7 +149,9 @@ impl Engine {
         if !is_prepared {
             parts.handshake.ask_for_revision(state, &parts.admin, &parts.versions, &parts.clocks);
         }
-        let may_send = is_prepared && !parts.verification.is_starting();
+        let may_send = is_prepared
+            && !parts.verification.is_starting()
+            && parts.proposals.request_transcoding(state, &mut parts.vocabularies);
         if state.is_leader() {
             if may_send && !consensus.transfer.is_active() {
                 let replication = &mut consensus.replication;

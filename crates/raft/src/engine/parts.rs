@@ -18,6 +18,7 @@ use super::readiness::Readiness;
 use super::repair::Repairs;
 use super::sleep::Sleep;
 use super::stop_checks::StopChecks;
+use super::transcoder::Transcoder;
 use super::verification::Verification;
 use super::versions::Versions;
 use super::vocabularies::Vocabularies;
@@ -47,6 +48,8 @@ pub(super) struct Parts {
     pub(super) versions: Versions,
     /// Keeps commands out of the log that a member could not decode.
     pub(super) vocabularies: Vocabularies,
+    /// Decodes commands for a newer member, if their encoding has names.
+    pub(super) transcoder: Option<Transcoder>,
     /// Gives a leader the time with which it stamps commands.
     pub(super) clocks: Clocks,
     /// Compares the states of the replicas.
@@ -72,6 +75,7 @@ impl Parts {
             handshake: Handshake::new(state, has_log),
             versions: Versions::default(),
             vocabularies: Vocabularies::default(),
+            transcoder: None,
             clocks: Clocks::default(),
             verification: Verification::default(),
             repairs: Repairs::default(),
@@ -97,6 +101,7 @@ impl Parts {
             handshake,
             versions,
             vocabularies,
+            transcoder,
             clocks,
             verification,
             repairs,
@@ -111,6 +116,7 @@ impl Parts {
         self.handshake.cluster_name = handshake.cluster_name;
         self.versions = versions.without_log();
         self.vocabularies = vocabularies.without_peers();
+        self.transcoder = transcoder;
         self.clocks = clocks;
         self.verification.inherit(&verification);
         self.repairs = repairs;
@@ -259,7 +265,7 @@ impl Hooks for Parts {
     ) {
         match payload {
             Payload::Forward { boot, sequence, commands } => {
-                let forward = Forward { from, boot, sequence, commands };
+                let forward = Forward { from, boot, sequence, transcoder: None, commands };
                 self.proposals.forward_received(
                     state,
                     consensus,

@@ -3,24 +3,27 @@
 //! A leader appends a proposal. A follower forwards it to the leader, which replies with its index. If the entry
 //! that is applied at that index has the leader's term, the command is committed. Otherwise it never will be.
 
+mod transcoding;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{BootId, NodeId, Time};
 
+use self::transcoding::{Requests, Stage};
 use super::clocks::Clocks;
 use super::command::{Conditions, EncodedCommand};
 use super::consensus::applying::Applying;
 use super::consensus::replication::{self, Replication};
 use super::consensus::{Consensus, State};
 use super::stamped::{is_stamped, stamp, unstamp};
-use super::versions::Versions;
-use super::vocabularies::{Vocabularies, mark_as_newer};
+use super::transcoder::Transcoder;
+use super::vocabularies::{Author, Oldest, Vocabularies, mark_as_newer};
 use super::{Committed, Output, ProposalId};
 use crate::engine::compat::format_1;
 use crate::types::entry::{ENTRY_OVERHEAD_BYTES, Entry, EntryId, EntryPayload, Index, Term};
-use crate::types::envelope::{Control, Envelope, Unfit};
+use crate::types::envelope::{Control, Envelope, Program, Transcoded, Transcoding, Unfit};
 use crate::types::error::ProposeError;
 use crate::types::membership::Revision;
 use crate::types::message::Payload;
@@ -34,6 +37,8 @@ pub(super) struct Proposals {
     waiting: VecDeque<Waiting>,
     /// The conditions of waiting proposals. None is handed over before these are decided.
     undecided: BTreeMap<ProposalId, Box<Conditions>>,
+    /// Has older members transcode the waiting proposals.
+    requests: Requests,
     /// Sent to the leader, by sequence number. Their indexes are not known yet.
     forwarded: BTreeMap<u64, Forwarded>,
     /// In the log, sorted by index and term.
@@ -41,6 +46,8 @@ pub(super) struct Proposals {
     waiting_bytes: usize,
     /// The number of proposals in all stages.
     count: usize,
+    /// The number of the latest proposal.
+    proposed: u64,
     /// The number of the latest forward.
     sequence: u64,
 
@@ -61,6 +68,8 @@ pub(super) struct Proposals {
 #[derive(Clone, Copy, Debug)]
 struct Call {
     id: ProposalId,
+    /// Its place among this node's proposals, which it keeps if it must wait again.
+    number: u64,
     deadline: Time,
 }
 
@@ -74,6 +83,7 @@ impl Call {
 struct Waiting {
     call: Call,
     command: Bytes,
+    stage: Stage,
 }
 
 #[derive(Clone, Debug)]
@@ -89,6 +99,8 @@ pub(super) struct Forward {
     pub(super) from: NodeId,
     pub(super) boot: BootId,
     pub(super) sequence: u64,
+    /// The older program that has encoded the commands, if the sender has not.
+    pub(super) transcoder: Option<Program>,
     pub(super) commands: Vec<Bytes>,
 }
 
@@ -151,13 +163,13 @@ impl Proposals {
     pub(super) fn propose(
         &mut self,
         state: &mut State,
-        versions: &Versions,
+        vocabularies: &Vocabularies,
         id: ProposalId,
         command: EncodedCommand,
     ) {
         let counted = command.len();
         let EncodedCommand { bytes: mut command, conditions, .. } = command;
-        if versions.marks_commands(state) {
+        if vocabularies.uncommitted_version(state).is_some() {
             command = mark_as_newer(command);
         }
         let max = state.config.command_bytes_max;
@@ -187,7 +199,9 @@ impl Proposals {
         if let Some(conditions) = conditions {
             self.undecided.insert(id, conditions);
         }
-        self.waiting.push_back(Waiting { call: Call { id, deadline }, command });
+        self.proposed += 1;
+        let call = Call { id, number: self.proposed, deadline };
+        self.waiting.push_back(Waiting { call, command, stage: Stage::Proposed });
         // One timer serves all proposals, to within a sixteenth of the timeout.
         self.next_timeout_check.get_or_insert_with(|| state.now + state.config.proposal_timeout / 16);
     }
@@ -234,7 +248,7 @@ impl Proposals {
     fn decide_conditions(&mut self, state: &mut State, revision: Option<Revision>) {
         let max = self.entry_bytes_max(state);
         for _ in 0..self.waiting.len() {
-            let Some(Waiting { call, command }) = self.next_waiting() else { break };
+            let Some(Waiting { call, command, stage }) = self.next_waiting() else { break };
             let chosen = match self.undecided.remove(&call.id) {
                 Some(conditions) => conditions.choose(&command, revision),
                 None => Ok(command),
@@ -243,7 +257,7 @@ impl Proposals {
                 Ok(command) if command.len() > max => {
                     self.fail(state, call.id, ProposeError::TooLarge { len: command.len(), max });
                 }
-                Ok(command) => self.requeue(Waiting { call, command }),
+                Ok(command) => self.requeue(Waiting { call, command, stage }),
                 Err(error) => self.fail(state, call.id, error),
             }
         }
@@ -256,10 +270,10 @@ impl Proposals {
             return;
         }
         for _ in 0..waiting.len() {
-            let Some(Waiting { call, command }) = self.next_waiting() else { break };
+            let Some(Waiting { call, command, stage }) = self.next_waiting() else { break };
             let plain = if is_stamped(&command) { unstamp(command) } else { Some(command) };
             match plain {
-                Some(command) => self.requeue(Waiting { call, command }),
+                Some(command) => self.requeue(Waiting { call, command, stage }),
                 None => self.fail(
                     state,
                     call.id,
@@ -269,16 +283,91 @@ impl Proposals {
         }
     }
 
+    /// Asks the oldest members to transcode the waiting proposals, if this program is newer. Returns false while it is unknown whether
+    /// there are such members.
+    pub(super) fn request_transcoding(&mut self, state: &mut State, vocabularies: &mut Vocabularies) -> bool {
+        let Some(version) = vocabularies.uncommitted_version(state) else {
+            self.requests.reset();
+            return true;
+        };
+        self.requests.check_deadline(state);
+        // A follower learns the oldest members when the leader returns a forward.
+        if state.is_leader() {
+            match vocabularies.oldest(state, version) {
+                Oldest::None => self.requests.reset(),
+                Oldest::Members(members) => self.requests.set_oldest(members),
+                Oldest::Unknown => return false,
+            }
+        }
+        self.requests.send(state, version, &mut self.waiting);
+        true
+    }
+
+    /// A peer has restarted, perhaps with another program.
+    pub(super) fn forget_oldest(&mut self) {
+        self.requests.reset();
+    }
+
+    /// Replaces the proposals of a request by an older member's results, and fails those that it has refused.
+    pub(super) fn transcoded(
+        &mut self,
+        state: &mut State,
+        own: &Transcoder,
+        from: Program,
+        number: u64,
+        results: Vec<Result<Transcoded, String>>,
+    ) {
+        if !self.requests.replied(state, from.node, number) {
+            return;
+        }
+        let max = self.entry_bytes_max(state);
+        let mut results = Vec::from_iter(results.into_iter().map(Some));
+        for _ in 0..self.waiting.len() {
+            let Some(waiting) = self.next_waiting() else { break };
+            let result = match waiting.stage {
+                Stage::Requested { number: request, position } if request == number => {
+                    results.get_mut(position).and_then(Option::take)
+                }
+                _ => None,
+            };
+            let call = waiting.call;
+            match result.map(|result| self.requests.accept(state, own, &waiting.command, result)) {
+                None => self.requeue(waiting),
+                Some(Ok(command)) if command.len() > max => {
+                    self.fail(state, call.id, ProposeError::TooLarge { len: command.len(), max });
+                }
+                Some(Ok(command)) => self.requeue(Waiting { call, command, stage: Stage::Transcoded(from) }),
+                Some(Err(error)) => self.fail(state, call.id, error),
+            }
+        }
+    }
+
+    /// Queues the commands of a forward again that the leader wants transcoded by one of the `oldest` members.
+    pub(super) fn returned(&mut self, state: &State, sequence: u64, oldest: Vec<NodeId>, commands: &[Bytes]) {
+        self.requests.set_oldest(oldest);
+        self.take_back(state, sequence, commands, Stage::Proposed);
+    }
+
     /// Queues the commands of a forward again that never left this node.
     pub(super) fn unsent(&mut self, state: &State, envelope: &Envelope) {
         let payload = envelope.message().map(|message| &message.payload);
-        let Some(Payload::Forward { sequence, commands, .. }) = payload else { return };
-        let Some(forwarded) = self.forwarded.remove(sequence) else { return };
+        if let Some(Payload::Forward { sequence, commands, .. }) = payload {
+            self.take_back(state, *sequence, commands, Stage::Proposed);
+        } else if let Some(Transcoding::Forward { sequence, transcoder, commands, .. }) =
+            envelope.transcoding()
+        {
+            self.take_back(state, *sequence, commands, Stage::Transcoded(*transcoder));
+        }
+    }
+
+    /// The next forward follows after a pause, because it may meet the same obstacle.
+    fn take_back(&mut self, state: &State, sequence: u64, commands: &[Bytes], stage: Stage) {
+        let Some(forwarded) = self.forwarded.remove(&sequence) else { return };
         for (call, command) in forwarded.calls.into_iter().zip(commands).rev() {
             let Some(call) = call else { continue };
-            let place = self.waiting.partition_point(|other| other.call.deadline < call.deadline);
+            let place = self.waiting.partition_point(|other| other.call.number < call.number);
             self.waiting_bytes += command.len();
-            self.waiting.insert(place, Waiting { call, command: command.clone() });
+            self.waiting.insert(place, Waiting { call, command: command.clone(), stage });
         }
         self.paused.get_or_insert(state.now + state.config.heartbeat_interval / 4);
     }
@@ -293,9 +382,11 @@ impl Proposals {
     ) {
         debug_assert!(state.is_leader(), "only a leader appends commands");
         let mut entries = Vec::with_capacity(self.waiting.len());
-        let proposer = (state.node(), state.boot);
-        while let Some(Waiting { call, command }) = self.next_waiting() {
-            if let Some(unfit) = vocabularies.check(state, proposer, &command) {
+        let proposer = Author::Proposer(state.node(), state.boot);
+        while self.is_next_ready() {
+            let Some(Waiting { call, command, stage }) = self.next_waiting() else { break };
+            let author = stage.transcoder().map_or(proposer, Author::Transcoder);
+            if let Some(unfit) = vocabularies.check(state, author, &command) {
                 self.fail(state, call.id, unfit.into());
                 continue;
             }
@@ -312,13 +403,19 @@ impl Proposals {
         state.append(entries);
     }
 
+    #[inline]
+    fn is_next_ready(&self) -> bool {
+        self.waiting.front().is_some_and(|next| !self.requests.holds(next))
+    }
+
     fn next_waiting(&mut self) -> Option<Waiting> {
         let next = self.waiting.pop_front()?;
         self.waiting_bytes -= next.command.len();
         Some(next)
     }
 
-    /// Sends the waiting proposals to the leader, in batches. A forward is never repeated, so a command is appended at most once.
+    /// Sends the waiting proposals to the leader, in batches. A command is sent again only if it was returned or never left, so it is
+    /// appended at most once.
     pub(super) fn forward_waiting(&mut self, state: &mut State, leader: NodeId) {
         // A proposal that has spent half its time behind a full window would likely time out as unknown.
         let late = state.now + state.config.proposal_timeout / 2;
@@ -326,16 +423,17 @@ impl Proposals {
             let Some(Waiting { call, .. }) = self.next_waiting() else { break };
             self.fail(state, call.id, ProposeError::Overloaded("the link to the leader"));
         }
-        while !self.waiting.is_empty() && self.paused.is_none() && !self.is_congested() {
+        while self.is_next_ready() && self.paused.is_none() && !self.is_congested() {
+            let transcoder = self.waiting.front().and_then(|next| next.stage.transcoder());
             let mut bytes = 0;
             let mut commands = Vec::new();
             let mut calls = Vec::new();
-            while let Some(next) = self.waiting.front() {
+            while let Some(next) = self.waiting.front().filter(|next| next.stage.transcoder() == transcoder) {
                 bytes += next.command.len() + ENTRY_OVERHEAD_BYTES;
                 if bytes > state.config.append_bytes_max && !commands.is_empty() {
                     break;
                 }
-                let Some(Waiting { call, command }) = self.next_waiting() else { break };
+                let Some(Waiting { call, command, .. }) = self.next_waiting() else { break };
                 commands.push(command);
                 calls.push(Some(call));
             }
@@ -343,7 +441,14 @@ impl Proposals {
             let sequence = self.sequence;
             let bytes = commands.iter().map(Bytes::len).sum();
             self.forwarded.insert(sequence, Forwarded { bytes, term: state.term(), calls });
-            state.send(leader, Payload::Forward { boot: state.boot, sequence, commands });
+            let boot = state.boot;
+            match transcoder {
+                None => state.send(leader, Payload::Forward { boot, sequence, commands }),
+                Some(transcoder) => {
+                    let forward = Transcoding::Forward { boot, sequence, transcoder, commands };
+                    state.send_control(leader, Control::Transcoding(forward));
+                }
+            }
         }
     }
 
@@ -357,7 +462,7 @@ impl Proposals {
         consensus: &mut Consensus,
         vocabularies: &mut Vocabularies,
         clocks: &mut Clocks,
-        Forward { from, boot, sequence, mut commands }: Forward,
+        Forward { from, boot, sequence, transcoder, mut commands }: Forward,
     ) {
         let sender = (from, boot);
         replication::call_forwarded(state, from);
@@ -372,10 +477,21 @@ impl Proposals {
         }
         *newest = sequence;
 
+        let oldest = match vocabularies.oldest_for_forward(state, from, boot, transcoder) {
+            Oldest::None => None,
+            Oldest::Members(members) => Some(members),
+            Oldest::Unknown => Some(Vec::new()),
+        };
+        if let Some(oldest) = oldest {
+            let returned = Transcoding::Returned { boot, sequence, oldest, commands };
+            return state.send_control(from, Control::Transcoding(returned));
+        }
+
+        let author = transcoder.map_or(Author::Proposer(from, boot), Author::Transcoder);
         let mut unfit = BTreeMap::new();
         let mut position = 0;
         commands.retain(|command| {
-            let cause = vocabularies.check(state, sender, command);
+            let cause = vocabularies.check(state, author, command);
             let is_fit = cause.is_none();
             if let Some(cause) = cause {
                 unfit.insert(position, cause);
@@ -458,6 +574,7 @@ impl Proposals {
     pub(super) fn term_changed(&mut self, state: &mut State) {
         self.paused = None;
         self.draining = false;
+        self.requests.reset();
         let lost = std::mem::take(&mut self.forwarded);
         for forwarded in lost.into_values() {
             self.fail_all(state, forwarded.calls.into_iter().flatten(), ProposeError::LeaderLost);
@@ -504,6 +621,9 @@ impl Proposals {
             if let Some(waiting) = self.next_waiting() {
                 let error = match state.leader() {
                     Some(_) if is_catching_up(state) => ProposeError::CatchingUp,
+                    Some(_) if self.requests.holds(&waiting) => ProposeError::Overloaded(
+                        "the link to the members with the oldest application version",
+                    ),
                     Some(_) => ProposeError::Overloaded("the link to the leader"),
                     None => state.problem().map_or(ProposeError::NoLeader, ProposeError::Misconfigured),
                 };

@@ -142,6 +142,14 @@ pub(super) fn application_command(bytes: &[u8]) -> Option<&[u8]> {
     if is_stamped(bytes) { command(bytes) } else { Some(bytes) }
 }
 
+/// The same proposal with another command. A proposal without a command stays as it is.
+pub(super) fn with_application_command(proposal: &Bytes, command: &[u8]) -> Bytes {
+    match application_command(proposal) {
+        Some(old) => [&proposal[..proposal.len() - old.len()], command].concat().into(),
+        None => proposal.clone(),
+    }
+}
+
 /// On a leader: fills in the clocks of a stamped command.
 pub(super) fn stamp(state: &State, clocks: &Clocks, command: Bytes) -> Bytes {
     if !is_stamped(&command) || state.configuration().is_format_1() {

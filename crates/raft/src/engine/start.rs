@@ -114,9 +114,8 @@ impl Engine {
             releases_entries: false,
         };
         // `Parts::inherit` must keep each of these settings when a corrupt log is replaced.
-        let marks_commands = facts.schema.is_exact() && facts.has_typed_commands;
-        parts.versions =
-            Versions::new(state, facts.application_version, facts.vocabulary.is_some(), marks_commands);
+        parts.versions = Versions::new(state, facts.application_version, facts.vocabulary.is_some());
+        parts.transcoder = facts.transcoder;
         parts.vocabularies = Vocabularies::new(facts.vocabulary.clone());
         parts.verification = Verification::new(applier.state.has_digest, facts.type_layout.is_some());
         parts.conversion.is_bincode = facts.is_bincode;

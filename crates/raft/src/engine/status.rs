@@ -54,6 +54,8 @@ pub struct Status {
     pub fault_tolerance: Option<usize>,
     /// What the node waits for, if it is [`Availability::CatchingUp`].
     pub(crate) awaited: Option<Awaited>,
+    /// Whether a member is known to run a higher application version than this node.
+    pub(crate) has_newer_member: bool,
 }
 
 /// The causes of [`Availability::CatchingUp`]. A health check names the one that applies.

@@ -18,8 +18,6 @@ pub(super) struct Versions {
     application_version: Option<u32>,
     /// Whether this node describes its command type to its peers.
     has_vocabulary: bool,
-    /// Whether its commands are marked while its application version is not committed.
-    marks_commands: bool,
     /// The end of the log at the start, until it is applied.
     replaying: Option<Index>,
     tries_migrations: bool,
@@ -35,16 +33,10 @@ pub(super) struct Versions {
 }
 
 impl Versions {
-    pub(super) fn new(
-        state: &State,
-        application_version: u32,
-        has_vocabulary: bool,
-        marks_commands: bool,
-    ) -> Self {
+    pub(super) fn new(state: &State, application_version: u32, has_vocabulary: bool) -> Self {
         Self {
             application_version: Some(application_version),
             has_vocabulary,
-            marks_commands,
             replaying: Some(state.log.last()).filter(|end| *end > 0),
             ..Self::default()
         }
@@ -61,13 +53,6 @@ impl Versions {
         self.replaying.is_some()
     }
 
-    /// Whether this node's commands need a mark, because older programs may still apply them.
-    #[inline]
-    pub(super) fn marks_commands(&self, state: &State) -> bool {
-        self.marks_commands
-            && self.application_version > Some(state.log.committed_configuration().application_version())
-    }
-
     /// The highest format that this node is ready to use, for its hellos.
     pub(super) fn ready_format(&self, state: &State) -> u8 {
         let wants = self.application_version.is_some()
@@ -76,7 +61,7 @@ impl Versions {
         if !wants && state.configuration().revision.is_none() {
             2
         } else if self.has_vocabulary {
-            Hello::FORMAT_VOCABULARY
+            Hello::FORMAT_TRANSCODING
         } else {
             Hello::FORMAT_2_1
         }

@@ -2,6 +2,9 @@
 //!
 //! Members send each other a [`Vocabulary`]: the fields and variants of their command type. While those differ, as during a rolling
 //! upgrade, the leader compares each command with them. A member of an earlier release sends none, and is not checked.
+//!
+//! Names cannot tell whether a program reads a command. So a vocabulary also has the program's version, from which the leader finds the
+//! members that [transcode](super::transcoder) a newer node's commands. The comparison covers the members that cannot be asked.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -12,7 +15,7 @@ use quorate_core::{BootId, NodeId, Time};
 
 use super::consensus::State;
 use super::stamped;
-use crate::types::envelope::{Control, Hello, Unfit};
+use crate::types::envelope::{Control, Hello, Program, Unfit};
 
 /// A vocabulary with its encoding.
 #[derive(Debug)]
@@ -22,11 +25,12 @@ pub(crate) struct Described {
 }
 
 impl Described {
-    /// `None` if the commands have no names. A process may run thousands of groups of one type, so equal vocabularies are shared.
+    /// `None` if the commands have no names and are never transcoded. A process may run thousands of groups of one type, so equal
+    /// vocabularies are shared.
     pub(crate) fn share(vocabulary: Vocabulary) -> Option<Arc<Self>> {
         static SHARED: Mutex<Vec<Weak<Described>>> = Mutex::new(Vec::new());
 
-        if vocabulary.shapes.iter().all(|shape| shape.names.is_empty()) {
+        if !vocabulary.is_exact && vocabulary.shapes.iter().all(|shape| shape.names.is_empty()) {
             return None;
         }
         let mut shared = SHARED.lock().unwrap_or_else(PoisonError::into_inner);
@@ -47,7 +51,7 @@ pub(super) struct Vocabularies {
     peers: BTreeMap<NodeId, Peer>,
     /// Whether a peer's vocabulary differs from this node's.
     differ: bool,
-    /// The earliest time to ask a peer for its vocabulary again after a refusal.
+    /// The earliest time to ask a peer for its vocabulary again.
     next_refresh: Time,
 }
 
@@ -55,6 +59,24 @@ pub(super) struct Vocabularies {
 struct Peer {
     boot: BootId,
     described: Arc<Described>,
+}
+
+/// The program that has encoded a command.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Author {
+    Proposer(NodeId, BootId),
+    Transcoder(Program),
+}
+
+/// Who must transcode a program's commands.
+#[derive(Clone, Debug)]
+pub(super) enum Oldest {
+    /// The leader reaches no older member that can be asked.
+    None,
+    /// The reachable members with the lowest version, in order.
+    Members(Vec<NodeId>),
+    /// The leader has yet to learn the version of a member that may be reachable, or reaches no quorum.
+    Unknown,
 }
 
 impl Vocabularies {
@@ -78,6 +100,7 @@ impl Vocabularies {
         }
     }
 
+    /// Returns whether the vocabulary is the first one from this process.
     pub(super) fn received(
         &mut self,
         state: &mut State,
@@ -85,23 +108,110 @@ impl Vocabularies {
         boot: BootId,
         is_reply: bool,
         bytes: Bytes,
-    ) {
-        let Some(own) = &self.own else { return };
+    ) -> bool {
+        let Some(own) = &self.own else { return false };
         let described = if bytes == own.bytes {
             Arc::clone(own)
         } else if let Ok(vocabulary) = Vocabulary::from_bytes(&bytes) {
             // A copy does not retain the buffer of the whole message.
             Arc::new(Described { vocabulary, bytes: Bytes::copy_from_slice(&bytes) })
         } else {
-            return state.refuse(from, "a vocabulary that does not decode");
+            state.refuse(from, "a vocabulary that does not decode");
+            return false;
         };
         // The contacts are bounded.
         self.peers.retain(|node, _| state.contacts.get(*node).is_some());
-        self.peers.insert(from, Peer { boot, described });
+        let previous = self.peers.insert(from, Peer { boot, described });
         self.compare();
         if !is_reply {
             self.send(state, from, true);
         }
+        previous.is_none_or(|previous| previous.boot != boot)
+    }
+
+    /// This program's version, if its schema is exact and older programs may still apply its commands.
+    #[inline]
+    pub(super) fn uncommitted_version(&self, state: &State) -> Option<u32> {
+        let own = &self.own.as_ref()?.vocabulary;
+        let is_ahead =
+            own.is_exact && own.version > state.log.committed_configuration().application_version();
+        is_ahead.then_some(own.version)
+    }
+
+    #[inline]
+    pub(super) fn has_newer_member(&self, state: &State) -> bool {
+        let Some(own) = self.own.as_ref().filter(|own| self.differ && own.vocabulary.is_exact) else {
+            return false;
+        };
+        let mut members = self.peers.iter().filter(|(node, _)| state.is_member(**node));
+        members.any(|(_, peer)| peer.described.vocabulary.version > own.vocabulary.version)
+    }
+
+    /// On a leader: who must transcode the commands that a process has forwarded. `transcoder` has transcoded them already.
+    pub(super) fn oldest_for_forward(
+        &mut self,
+        state: &mut State,
+        from: NodeId,
+        boot: BootId,
+        transcoder: Option<Program>,
+    ) -> Oldest {
+        let Some(own) = &self.own else { return Oldest::None };
+        // A sender of release 0.1.4 could not take its commands back. One that is no member is refused anyway.
+        if transcodes(state, from) != Some(true) || !state.is_member(from) {
+            return Oldest::None;
+        }
+        let known = self.peers.get(&from).filter(|peer| peer.boot == boot);
+        let version = match (transcoder, known.map(|peer| &peer.described.vocabulary)) {
+            (Some(transcoder), _) => transcoder.version,
+            (None, Some(sender)) if sender.is_exact => sender.version,
+            // The message with the sender's vocabulary may have been lost.
+            (None, None) if own.vocabulary.is_exact => {
+                self.refresh(state, &[from]);
+                return Oldest::Unknown;
+            }
+            (None, _) => return Oldest::None,
+        };
+        if version <= state.configuration().application_version() {
+            return Oldest::None;
+        }
+        self.oldest(state, version)
+    }
+
+    /// On a leader: who must transcode the commands of a program with this version. Learners count, because they apply commands too.
+    #[cold]
+    pub(super) fn oldest(&mut self, state: &mut State, version: u32) -> Oldest {
+        // Without a revision the cluster has no versions, and its commands have no names.
+        let (Some(own), Some(revision)) = (&self.own, state.configuration().revision) else {
+            return Oldest::None;
+        };
+        let mut programs = vec![Program { node: state.node(), version: own.vocabulary.version }];
+        let mut unknown = Vec::new();
+        for &node in state.configuration().members.keys().filter(|node| is_in_contact(state, **node)) {
+            match (transcodes(state, node), self.peers.get(&node)) {
+                (Some(false), _) => {}
+                (Some(true), Some(peer)) => {
+                    programs.push(Program { node, version: peer.described.vocabulary.version })
+                }
+                _ => unknown.push(node),
+            }
+        }
+        // A program that is older than the cluster's version stops before it gets to the command.
+        programs.retain(|program| program.version >= revision.application);
+        let lowest = programs.iter().map(|program| program.version).fold(version, u32::min);
+        // A leader that is cut off must wait too. What it appends now could be committed later, with the votes of older members.
+        if lowest > revision.application && (!unknown.is_empty() || !reaches_quorum(state)) {
+            unknown.retain(|node| transcodes(state, *node).is_some());
+            self.refresh(state, &unknown);
+            return Oldest::Unknown;
+        }
+        if lowest == version {
+            return Oldest::None;
+        }
+        programs.retain(|program| program.version == lowest);
+        let mut members = Vec::from_iter(programs.iter().map(|program| program.node));
+        members.sort_unstable();
+        self.refresh(state, &members);
+        Oldest::Members(members)
     }
 
     /// On a follower: whether the leader can check this process's commands, or never will.
@@ -118,29 +228,24 @@ impl Vocabularies {
         hello.is_some_and(|(_, hello)| hello.format < Hello::FORMAT_VOCABULARY)
     }
 
-    /// On a leader: why the command must not enter the log, if a member cannot decode it. `proposer` is the process that encoded it.
+    /// On a leader: why the command must not enter the log, if a member lacks one of its names.
     #[inline]
-    pub(super) fn check(
-        &mut self,
-        state: &mut State,
-        proposer: (NodeId, BootId),
-        command: &[u8],
-    ) -> Option<Unfit> {
-        if self.differ { self.check_each_member(state, proposer, command) } else { None }
+    pub(super) fn check(&mut self, state: &mut State, author: Author, command: &[u8]) -> Option<Unfit> {
+        if self.differ { self.check_each_member(state, author, command) } else { None }
     }
 
     #[cold]
-    fn check_each_member(
-        &mut self,
-        state: &mut State,
-        (node, boot): (NodeId, BootId),
-        entry: &[u8],
-    ) -> Option<Unfit> {
+    fn check_each_member(&mut self, state: &mut State, author: Author, entry: &[u8]) -> Option<Unfit> {
         let own = self.own.as_ref()?;
-        let proposer = match self.peers.get(&node) {
-            _ if node == state.node() => own,
-            Some(peer) if peer.boot == boot => &peer.described,
-            _ => return None,
+        let proposer = match author {
+            Author::Proposer(node, _) if node == state.node() => own,
+            Author::Proposer(node, boot) => {
+                &self.peers.get(&node).filter(|peer| peer.boot == boot)?.described
+            }
+            Author::Transcoder(Program { node, version }) => {
+                let described = if node == state.node() { own } else { &self.peers.get(&node)?.described };
+                (described.vocabulary.version == version).then_some(described)?
+            }
         };
         let command = stamped::application_command(entry)?;
         // A program that is older than the cluster's version stops before it gets to the command.
@@ -187,6 +292,21 @@ impl Vocabularies {
         let Some(own) = &self.own else { return };
         self.differ = self.peers.values().any(|peer| !Arc::ptr_eq(&peer.described, own));
     }
+}
+
+fn reaches_quorum(state: &State) -> bool {
+    state.configuration().has_quorum(|node| {
+        if node == state.node() {
+            return Some(state.store());
+        }
+        state.leadership()?.peer(node).filter(|peer| peer.is_reachable(state))?.store
+    })
+}
+
+/// Whether a peer takes part in transcoding. `None` until it has sent a hello.
+fn transcodes(state: &State, node: NodeId) -> Option<bool> {
+    let (_, hello) = state.contacts.get(node)?.hello.as_ref()?;
+    Some(hello.format >= Hello::FORMAT_TRANSCODING)
 }
 
 /// A member that is down may come back with any program, so it holds no command back. A new leader has yet to learn who is down.
@@ -243,7 +363,7 @@ fn aliases<'a>(shapes: &'a [Shape], field: &'a str) -> impl Iterator<Item = &'a 
 pub(super) fn mark_as_newer(entry: Bytes) -> Bytes {
     let Some(command) = stamped::application_command(&entry) else { return entry };
     match marked(command) {
-        Some(marked) => [&entry[..entry.len() - command.len()], &marked].concat().into(),
+        Some(marked) => stamped::with_application_command(&entry, &marked),
         None => entry,
     }
 }

@@ -48,6 +48,10 @@ pub(crate) struct AnyNode {
     pub(super) change_timeout: Duration,
     pub(super) uses_time: bool,
     pub(super) schema: Schema,
+    /// The program's version under an exact schema, and otherwise zero. Until the cluster has it, commands may be transcoded.
+    pub(super) exact_version: u32,
+    #[cfg(feature = "typed")]
+    pub(crate) ignored_fields: quorate_core::schema::IgnoredFields,
     #[cfg(feature = "typed")]
     pub(super) term_at_start: Option<crate::types::entry::Term>,
     pub(super) sessions: Sessions,

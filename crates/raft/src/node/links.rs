@@ -248,7 +248,9 @@ impl<H: Host<Core = Engine>> Deliver for quorate_driver::Inbox<H> {
 
 /// A message's size for the byte limit.
 fn message_bytes(envelope: &Envelope) -> usize {
-    let Some(message) = envelope.message() else { return CONTROL_MESSAGE_BYTES };
+    let Some(message) = envelope.message() else {
+        return envelope.transcoding().map_or(CONTROL_MESSAGE_BYTES, |step| step.bytes() + 128);
+    };
     let payload = match &message.payload {
         Payload::Append { entries, .. } => entries.iter().map(Entry::cost).sum(),
         Payload::Snapshot { data, .. } => data.len(),

@@ -1,5 +1,7 @@
 //! Proposing commands.
 
+use std::cell::LazyCell;
+
 use quorate_driver::Error as DriverError;
 
 use super::{AnyNode, Node};
@@ -102,8 +104,8 @@ pub(crate) fn prepare<S: StateMachine>(
     command: S::Command,
     source: Option<&[u8]>,
 ) -> Result<Prepared, ProposeError> {
-    let (mut encoded, decoded) =
-        EncodedCommand::with_status::<S>(&command, source, node.schema, || node.status())?;
+    let status = LazyCell::new(|| node.status());
+    let (mut encoded, decoded) = EncodedCommand::with_status::<S>(&command, source, node.schema, || *status)?;
     let is_typed = S::Command::IS_BINCODE.is_some();
     if is_typed && encoded.len() > node.command_bytes_max / 2 {
         if let Ok(bincode) = command.encode() {
@@ -111,8 +113,9 @@ pub(crate) fn prepare<S: StateMachine>(
         }
     }
     // The decoded command saves this node decoding it again. A type that is not `Typed` may keep the buffer that it was
-    // decoded from.
-    let decoded = if is_typed && encoded.is_final() { decoded } else { None };
+    // decoded from. While older members may transcode the command, this node must apply what the log has.
+    let is_logged_as_is = is_typed && encoded.is_final() && node.exact_version <= status.application_version;
+    let decoded = if is_logged_as_is { decoded } else { None };
     Ok(Prepared { command: encoded, slot: Slot::new::<S::Command, S::Response>(decoded) })
 }
 

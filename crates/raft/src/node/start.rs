@@ -170,6 +170,7 @@ async fn run(
     applier.state.session_bytes_max = config.session_bytes_max;
     let uses_time = applier.uses_time();
     let schema = applier.state.facts.schema;
+    let transcoder = applier.state.facts.transcoder.filter(|transcoder| transcoder.schema.is_exact());
     let has_codec = applier.state.facts.has_response_codec;
     #[cfg(feature = "typed")]
     let endpoint = links.transport_links().map(|links| (Arc::downgrade(links.transport()), config.group));
@@ -194,6 +195,9 @@ async fn run(
         change_timeout: config.change_timeout,
         uses_time,
         schema,
+        exact_version: transcoder.map_or(0, |transcoder| transcoder.version),
+        #[cfg(feature = "typed")]
+        ignored_fields: Default::default(),
         #[cfg(feature = "typed")]
         term_at_start,
         sessions: Sessions {

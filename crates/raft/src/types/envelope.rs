@@ -38,6 +38,12 @@ impl Envelope {
         )
     }
 
+    /// The message inside, if it is a step of a transcoding.
+    pub(crate) fn transcoding(&self) -> Option<&Transcoding> {
+        let Contents::Control(_, message) = &self.0 else { return None };
+        if let Control::Transcoding(step) = &message.control { Some(step) } else { None }
+    }
+
     pub(crate) fn pulse(&self) -> Pulse {
         match &self.0 {
             Contents::Raft(Some(header), _) => header.pulse,
@@ -163,6 +169,59 @@ pub(crate) enum Control {
         /// The unfit commands, by their position in the forward.
         unfit: BTreeMap<u32, Unfit>,
     },
+    Transcoding(Transcoding),
+}
+
+/// The steps by which the oldest members transcode a newer node's commands. They go only to a peer with
+/// [`Hello::FORMAT_TRANSCODING`]. `boot` is the proposer's.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Transcoding {
+    /// From a leader, which has appended none of this forward: one of the `oldest` members must transcode it first. If there are
+    /// none, the leader cannot tell yet which members those are.
+    Returned { boot: BootId, sequence: u64, oldest: Vec<NodeId>, commands: Vec<Bytes> },
+    /// It is valid in any term. Only a program with a lower application version than `version` replies.
+    Request { boot: BootId, number: u64, version: u32, commands: Vec<Bytes> },
+    /// It is valid in any term. It has the results of the first commands, or the reasons why the sender refuses them.
+    Reply { boot: BootId, number: u64, version: u32, results: Vec<Result<Transcoded, String>> },
+    /// Replaces `Payload::Forward` for transcoded commands.
+    Forward { boot: BootId, sequence: u64, transcoder: Program, commands: Vec<Bytes> },
+}
+
+impl Transcoding {
+    /// About the size of its commands in a message.
+    #[cfg(feature = "driver")]
+    pub(crate) fn bytes(&self) -> usize {
+        match self {
+            Self::Returned { commands, .. }
+            | Self::Request { commands, .. }
+            | Self::Forward { commands, .. } => commands.iter().map(|command| command.len() + 32).sum(),
+            Self::Reply { results, .. } => results
+                .iter()
+                .map(|result| result.as_ref().map_or_else(String::len, Transcoded::bytes) + 32)
+                .sum(),
+        }
+    }
+}
+
+/// A proposal as an older program encodes it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Transcoded {
+    pub(crate) proposal: Bytes,
+    /// The fields that the older program lacks.
+    pub(crate) ignored_fields: Vec<String>,
+}
+
+impl Transcoded {
+    pub(crate) fn bytes(&self) -> usize {
+        self.proposal.len() + self.ignored_fields.iter().map(|field| field.len() + 4).sum::<usize>()
+    }
+}
+
+/// A member, and the application version that it has run.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Program {
+    pub(crate) node: NodeId,
+    pub(crate) version: u32,
 }
 
 /// Why a leader keeps a command out of the log.
@@ -252,7 +311,7 @@ pub(crate) enum Comparison {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Hello {
     pub(crate) is_reply: bool,
-    /// The highest format that the sender is ready to use: 2, [`Hello::FORMAT_2_1`] or [`Hello::FORMAT_VOCABULARY`].
+    /// The highest format that the sender is ready to use: 2, or one of the constants of this type.
     pub(crate) format: u8,
     /// The version of the sender's configuration.
     pub(crate) version: Index,
@@ -272,6 +331,8 @@ impl Hello {
     pub(crate) const FORMAT_2_1: u8 = 3;
     /// Format 2.1, and the sender also exchanges [`Control::Vocabulary`]. Earlier releases take it for format 2.1.
     pub(crate) const FORMAT_VOCABULARY: u8 = 4;
+    /// The same, and the sender also takes part in [`Transcoding`]. Release 0.1.4 takes it for the previous format.
+    pub(crate) const FORMAT_TRANSCODING: u8 = 5;
 }
 
 /// What format 2.1 adds to a hello.

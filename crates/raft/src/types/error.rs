@@ -114,7 +114,8 @@ pub enum ProposeError {
         /// Whether the node that refused the command has [`manual_version_commit`](crate::Config::manual_version_commit).
         is_manual: bool,
     },
-    /// Not committed: some members could not decode the command, for example because their program lacks its variant.
+    /// Not committed: some members could not decode the command, for example because their program lacks its variant. The command
+    /// can succeed once those members are upgraded.
     /// See [changing the state machine](crate::manual::changing_the_state_machine).
     #[error(
         "not committed: the members {} cannot decode the command, because {reason}; run the same program on all members first",
@@ -122,7 +123,7 @@ pub enum ProposeError {
     )]
     #[non_exhaustive]
     Incompatible {
-        /// What those members lack.
+        /// What those members lack, or the error of their decoder.
         reason: String,
         /// The members that cannot decode the command.
         members: Vec<NodeId>,

@@ -211,6 +211,12 @@ pub trait StateMachine: Send + Sync + 'static {
         None
     }
 
+    /// The application version of the program's types, if the node declares a lower one. Overridden by `quorate-sharded` only.
+    #[doc(hidden)]
+    fn program_version(&self) -> u32 {
+        self.application_version()
+    }
+
     /// A view for a backup, without the history of changes. Overridden by `quorate-kv` only.
     #[doc(hidden)]
     fn snapshot_without_history(&self) -> Option<io::Result<SnapshotWriter>> {
@@ -281,6 +287,10 @@ pub trait Command: Send + Sized + 'static {
     #[doc(hidden)]
     const SHAPES: Option<fn() -> Vec<Shape>> = None;
 
+    /// Decodes a command and encodes it again. A type has it if it has [`SHAPES`](Command::SHAPES).
+    #[doc(hidden)]
+    const TRANSCODE: Option<Transcode> = None;
+
     /// Recognizes the output of `encode`, if `encode_self_describing` replaces that.
     #[doc(hidden)]
     const IS_BINCODE: Option<fn(&[u8]) -> bool> = None;
@@ -294,6 +304,10 @@ pub trait Command: Send + Sized + 'static {
     #[doc(hidden)]
     const IS_CANONICAL: bool = false;
 }
+
+/// Notes the fields that the type lacks, and returns the new encoding or the cause of a failure.
+#[doc(hidden)]
+pub type Transcode = fn(&[u8], &mut Dropped) -> Result<Bytes, String>;
 
 impl Command for Bytes {
     fn encode(&self) -> Result<Bytes, CommandError> {

@@ -6,7 +6,7 @@ use quorate_transport::{Bincode, Codec, CodecError, SelfDescribing};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::types::state_machine::{Command, CommandError, ResponseCodec};
+use crate::types::state_machine::{Command, CommandError, ResponseCodec, Transcode};
 
 /// A [`Command`] for a serde type.
 ///
@@ -65,6 +65,8 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Command for Typed<T> {
 
     const SHAPES: Option<fn() -> Vec<Shape>> = Some(SelfDescribing::shapes::<T>);
 
+    const TRANSCODE: Option<Transcode> = Some(transcode::<T>);
+
     const IS_BINCODE: Option<fn(&[u8]) -> bool> = Some(|bytes| !SelfDescribing::has_prefix(bytes));
 }
 
@@ -98,6 +100,12 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Bytes, CommandError> {
 
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CommandError> {
     SelfDescribing::new().decode_stored(bytes).map_err(|error| CommandError(explain(&error, bytes)))
+}
+
+fn transcode<T: Serialize + DeserializeOwned>(bytes: &[u8], dropped: &mut Dropped) -> Result<Bytes, String> {
+    let codec = SelfDescribing::new();
+    let command = codec.decode_noting::<T>(bytes, dropped);
+    command.and_then(|command| codec.encode(&command)).map_err(|error| cause(&error))
 }
 
 pub(crate) fn invalid(error: CodecError) -> CommandError {

@@ -207,8 +207,13 @@ async fn a_tagged_enum_is_checked_and_an_other_variant_accepts_any_name() {
     assert_eq!(group[2].read(|it| it.count).await, Ok(1));
 
     let mut group = Group::new(|_| {}, |_| Counter::<Open>::default()).await;
-    let canary = upgrade::<Counter<Extended, 1>>(&mut group, 3).await;
+    let canary = upgrade::<Counter<Extended>>(&mut group, 3).await;
     assert_eq!(canary.propose(Extended::Refund).await, Ok(1));
+    canary.shutdown().await;
+
+    // With a higher version, the log would get `Unknown`, which the canary lacks.
+    let canary = group.launch(3, Counter::<Extended, 1>::default(), |_| {}).await.unwrap();
+    assert_incompatible(canary.propose(Extended::Refund).await, "`Unknown`", &[1, 2]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -221,7 +226,7 @@ async fn a_new_field_needs_a_higher_version() {
     let versioned = group.launch(3, Counter::<New, 1>::default(), |_| {}).await.unwrap();
     assert_eq!(versioned.propose(DEPOSIT).await, Ok(1));
     assert_eq!(group[2].read(|it| it.count).await, Ok(1));
-    assert_eq!(group[2].dropped_fields(), ["urgent"]);
+    assert_eq!(group[2].dropped_fields(), [""; 0]);
     versioned.shutdown().await;
 
     group.start(3, Counter::default()).await.unwrap();
@@ -245,10 +250,20 @@ async fn each_change_that_would_stop_an_older_member_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_field_waits_while_an_earlier_version_is_uncommitted() {
+async fn the_oldest_of_three_versions_reads_a_command() {
     let mut group = Group::new(|_| {}, |_| Counter::<Old>::default()).await;
-    let _second = upgrade::<Counter<Old, 1>>(&mut group, 2).await;
+    let second = upgrade::<Counter<Old, 1>>(&mut group, 2).await;
     let third = upgrade::<Counter<New, 2>>(&mut group, 3).await;
     pass(2).await;
-    assert_incompatible(third.propose(DEPOSIT).await, "`urgent`", &[2]);
+    assert_eq!(third.propose(DEPOSIT).await, Ok(1));
+    assert_incompatible(third.propose(New::Refund(1)).await, "`Refund`", &[1]);
+    assert_eq!(second.read(|it| it.count).await, Ok(1));
+
+    // The next version takes over while the oldest is down.
+    third.transfer_leadership(3).await.unwrap();
+    group.stop(1).await;
+    assert_eq!(third.propose(DEPOSIT).await, Ok(2));
+    assert_incompatible(third.propose(New::Refund(1)).await, "`Refund`", &[2]);
+    group.start(1, Counter::default()).await.unwrap();
+    assert_eq!(group[1].read(|it| it.count).await, Ok(2));
 }

@@ -5,7 +5,9 @@ use std::ops::{Deref, RangeInclusive};
 
 use bytes::Bytes;
 use quorate_core::schema::{Dropped, Shape};
-use quorate_raft::state_machine::{Command, CommandError, RestoreError, Schema, SnapshotWriter, Typed};
+use quorate_raft::state_machine::{
+    Command, CommandError, RestoreError, Schema, SnapshotWriter, Transcode, Typed,
+};
 use quorate_raft::{ApplyContext, SerdeStateMachine, StateMachine};
 use quorate_transport::SelfDescribing;
 
@@ -117,6 +119,10 @@ impl<T: Stored> StateMachine for Machine<T> {
         self.version
     }
 
+    fn program_version(&self) -> u32 {
+        self.version.max(T::APPLICATION_VERSION)
+    }
+
     fn required_version(Entry(Typed(command)): &Entry<T>) -> u32 {
         <T as SerdeStateMachine>::required_version(command)
     }
@@ -173,6 +179,7 @@ impl<T: Stored> Command for Entry<T> {
     }
 
     const SHAPES: Option<fn() -> Vec<Shape>> = Typed::<T::Command>::SHAPES;
+    const TRANSCODE: Option<Transcode> = Typed::<T::Command>::TRANSCODE;
 
     fn type_layout() -> u64 {
         Typed::<T::Command>::type_layout()

@@ -3,6 +3,7 @@
 use std::any::Any;
 
 use bytes::Bytes;
+use quorate_core::schema::Dropped;
 use quorate_transport::Access;
 
 use super::Caller;
@@ -37,8 +38,7 @@ impl Application {
 }
 
 fn prepare<S: Service>(node: &AnyNode, caller: Caller, bytes: &Bytes) -> Result<Prepared, Failure> {
-    let (command, dropped) = decode::<S>(bytes, node.schema()).map_err(ProposeError::Encode)?;
-    dropped.enforce::<S::Command>().map_err(|cause| ProposeError::Encode(CommandError(cause)))?;
+    let command = decode_command::<S>(node, bytes).map_err(ProposeError::Encode)?;
     if S::is_administrative(&command) {
         caller.require(Access::Administer)?;
     }
@@ -47,6 +47,20 @@ fn prepare<S: Service>(node: &AnyNode, caller: Caller, bytes: &Bytes) -> Result<
     }
     // Encoding it here fills in serde's defaults once for all replicas.
     Ok(node::prepare::<S>(node, command, Some(bytes))?)
+}
+
+/// While another member runs a higher version, the client may have that version too. This program then reads the command as it would
+/// read that member's.
+fn decode_command<S: Service>(node: &AnyNode, bytes: &Bytes) -> Result<S::Command, CommandError> {
+    let (command, dropped) = decode::<S>(bytes, node.schema())?;
+    if dropped.is_empty() || !node.status().has_newer_member {
+        dropped.enforce::<S::Command>().map_err(CommandError)?;
+        return Ok(command);
+    }
+    let mut dropped = Dropped { is_from_newer: true, ..Dropped::new(node.schema()) };
+    let command = S::Command::decode_noting(bytes, &mut dropped)?;
+    node.ignored_fields.admit(&dropped).map_err(CommandError)?;
+    Ok(command)
 }
 
 fn encode_response<S: Service>(slot: Slot) -> Result<Bytes, CommandError> {

@@ -15,6 +15,7 @@ use quorate_core::schema::{Dropped, Vocabulary};
 use super::ApplyError;
 #[cfg(feature = "driver")]
 use super::{Answers, ApplyState, Committed, Slot};
+use crate::engine::transcoder::Transcoder;
 use crate::engine::vocabularies::Described;
 use crate::types::entry::Index;
 use crate::types::state_machine::interceptor::Interceptor;
@@ -99,7 +100,7 @@ pub(crate) struct Facts {
     pub(crate) schema: Schema,
     /// Recognizes a command in bincode, if the command type is `Typed`.
     pub(crate) is_bincode: Option<fn(&[u8]) -> bool>,
-    pub(crate) has_typed_commands: bool,
+    pub(crate) transcoder: Option<Transcoder>,
     pub(crate) vocabulary: Option<Arc<Described>>,
 }
 
@@ -124,10 +125,11 @@ impl<S: StateMachine> AnyMachine for Machine<S> {
         // A type may panic when it is inspected. A build that would then abort must have asked for the checks.
         let may_inspect = cfg!(panic = "unwind") || schema.is_exact();
         let shapes = if may_inspect { S::Command::SHAPES } else { None };
+        let version = self.inner.program_version();
         Facts {
-            has_typed_commands: S::Command::SHAPES.is_some(),
+            transcoder: S::Command::TRANSCODE.map(|transcode| Transcoder { transcode, schema, version }),
             vocabulary: shapes
-                .and_then(|shapes| Described::share(Vocabulary::new(application_version, schema, shapes()))),
+                .and_then(|shapes| Described::share(Vocabulary::new(version, schema, shapes()))),
             is_on_disk: self.inner.as_disk().is_some(),
             #[cfg(feature = "driver")]
             has_response_codec: self.codec.is_some(),

@@ -83,7 +83,7 @@ fn decode(bytes: &[u8]) -> Option<(Index, Index)> {
 
 /// Turns a panic into its text.
 #[inline]
-pub(super) fn caught<R>(work: impl FnOnce() -> R) -> Result<R, String> {
+pub(crate) fn caught<R>(work: impl FnOnce() -> R) -> Result<R, String> {
     catch_unwind(AssertUnwindSafe(work)).map_err(|payload| panic_text(&*payload))
 }
 

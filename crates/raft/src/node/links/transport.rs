@@ -271,7 +271,12 @@ impl Links for TransportLinks {
     }
 
     fn send_envelope(&self, to: NodeId, envelope: Envelope) -> Result<(), Box<Envelope>> {
-        let lane = envelope.message().map_or(Lane::Control, |message| lane(&message.payload));
+        let lane = match envelope.message() {
+            Some(message) => lane(&message.payload),
+            // These hold commands, which must not delay heartbeats.
+            None if envelope.transcoding().is_some() => Lane::Normal,
+            None => Lane::Control,
+        };
         let (header, slices) = wire::encode_envelope(&envelope);
         let groups = &self.groups.0;
         if envelope.pulse() != Pulse::None && groups.coalesces.load(Ordering::Relaxed) {

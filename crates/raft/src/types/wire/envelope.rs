@@ -3,6 +3,7 @@
 
 #[cfg(test)]
 mod frozen;
+mod transcoding;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::{BootId, NodeId, StoreId};
@@ -203,6 +204,10 @@ fn put_control(out: &mut BytesMut, control: &Control) {
                 put_list(out, members, |out, node| out.put_u64_le(node.get()));
             });
         }
+        Control::Transcoding(message) => {
+            out.put_u8(42);
+            transcoding::put(out, message);
+        }
         Control::Drain => out.put_u8(6),
         Control::Drained => out.put_u8(7),
         Control::Wake => out.put_u8(10),
@@ -309,6 +314,7 @@ fn decode_control(reader: &mut Reader) -> Result<Control, WireError> {
             first: reader.optional_u64("first index")?,
             unfit: reader.list(|reader| Ok((reader.u32()?, decode_unfit(reader)?)))?,
         },
+        42 => Control::Transcoding(transcoding::decode(reader)?),
         _ => return Err(WireError::Field("kind")),
     })
 }

@@ -7,7 +7,7 @@ use super::{decode_envelope, encode_envelope};
 use crate::types::entry::{EntryId, Membership};
 use crate::types::envelope::{
     Comparison, Contents, Control, ControlMessage, Dispute, Envelope, Header, Hello, LogState, Obstacle,
-    Profile, Pulse, Repair, StopCheck,
+    Profile, Program, Pulse, Repair, StopCheck, Transcoded, Transcoding,
 };
 use crate::types::identity::Instance;
 use crate::types::membership::{Configuration, Goal, MemberRecord, Replica, Report, Revision, Voters};
@@ -277,6 +277,12 @@ const _: fn(Control) = |control| match control {
     | Control::Duplicate(_)
     | Control::Vocabulary { .. }
     | Control::PartlyForwarded { .. } => {}
+    Control::Transcoding(step) => match step {
+        Transcoding::Returned { .. }
+        | Transcoding::Request { .. }
+        | Transcoding::Reply { .. }
+        | Transcoding::Forward { .. } => {}
+    },
     Control::Repair(repair) => match repair {
         Repair::Contradicted(_)
         | Repair::Quarantined(_)
@@ -354,4 +360,34 @@ fn vocabularies_and_unfit_commands_are_frozen() {
              01000000 04000000 01000000 72 01000000 0500000000000000",
         ),
     ]);
+}
+
+#[test]
+fn the_steps_of_a_transcoding_are_frozen() {
+    let boot = BootId::new(1);
+    let node = NodeId::new(5);
+    let commands = || vec![Bytes::from("c")];
+    let transcoded = Transcoded { proposal: "c".into(), ignored_fields: vec!["f".to_owned()] };
+    let results = vec![Ok(transcoded), Err("r".to_owned())];
+    let transcoder = Program { node, version: 3 };
+    let steps = [
+        (
+            Transcoding::Returned { boot, sequence: 2, oldest: vec![node], commands: commands() },
+            "2a 00 0100000000000000 0200000000000000 01000000 0500000000000000 01000000 01000000 63",
+        ),
+        (
+            Transcoding::Request { boot, number: 2, version: 3, commands: commands() },
+            "2a 01 0100000000000000 0200000000000000 03000000 01000000 01000000 63",
+        ),
+        (
+            Transcoding::Reply { boot, number: 2, version: 3, results },
+            "2a 02 0100000000000000 0200000000000000 03000000 02000000 \
+             01 01000000 63 01000000 01000000 66 00 01000000 72",
+        ),
+        (
+            Transcoding::Forward { boot, sequence: 2, transcoder, commands: commands() },
+            "2a 03 0100000000000000 0200000000000000 0500000000000000 03000000 01000000 01000000 63",
+        ),
+    ];
+    assert_controls(&steps.map(|(step, bytes)| (Control::Transcoding(step), bytes)));
 }

@@ -1,0 +1,110 @@
+//! While members run different application versions, the log gets each command as the oldest program reads it.
+//!
+//! 1. The leader knows which members it reaches, so it names the oldest ones. It returns a newer node's forward with their IDs.
+//! 2. That node, or the leader for its own commands, asks them to transcode the commands: to decode them and encode them again.
+//! 3. The node checks that its own program reads the result, and forwards or appends that result.
+//!
+//! A command stays with its proposer until step 3, so a failure before that step leaves it not done. This file has the steps that
+//! run the application's serde code. `Vocabularies::oldest` is step 1, and `proposals::transcoding` sends the requests.
+
+use bytes::Bytes;
+use quorate_core::Schema;
+use quorate_core::schema::Dropped;
+
+use super::applier::caught;
+use super::consensus::State;
+use super::stamped::{application_command, with_application_command};
+use super::vocabularies::mark_as_newer;
+use crate::types::entry::ENTRY_OVERHEAD_BYTES;
+use crate::types::envelope::Transcoded;
+use crate::types::state_machine::Transcode;
+
+/// This program's command type.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Transcoder {
+    pub(crate) transcode: Transcode,
+    pub(crate) schema: Schema,
+    /// The program's application version.
+    pub(crate) version: u32,
+}
+
+impl Transcoder {
+    /// Transcodes as many of a newer program's proposals as fit in one message. An error is the reason for a refusal.
+    pub(super) fn transcode_all(
+        &self,
+        state: &State,
+        proposals: Vec<Bytes>,
+    ) -> Vec<Result<Transcoded, String>> {
+        let mut results = Vec::new();
+        let mut bytes = 0;
+        for proposal in proposals {
+            let result = self.transcode_one(state, proposal);
+            bytes += ENTRY_OVERHEAD_BYTES + result.as_ref().map_or_else(String::len, Transcoded::bytes);
+            if bytes > state.config.append_bytes_max && !results.is_empty() {
+                break;
+            }
+            results.push(result);
+        }
+        results
+    }
+
+    /// On the proposer: checks that this program reads what an older one has made of `original`. Returns whether this program then
+    /// applies another command than it has proposed.
+    pub(super) fn check_result(&self, original: &Bytes, result: &Bytes) -> Result<bool, String> {
+        let Some(command) = application_command(result) else { return Ok(false) };
+        match self.read_as_logged(command) {
+            // The original has a mark, unless its encoding has no room for one.
+            Ok(applied) => Ok(mark_as_newer(with_application_command(result, &applied)) != original),
+            Err(cause) => {
+                Err(format!("their program turns it into a command that this program cannot read ({cause})"))
+            }
+        }
+    }
+
+    fn transcode_one(&self, state: &State, proposal: Bytes) -> Result<Transcoded, String> {
+        let Some(command) = application_command(&proposal) else {
+            return Ok(Transcoded { proposal, ignored_fields: Vec::new() });
+        };
+        let mut dropped = Dropped { is_from_newer: true, ..Dropped::new(self.schema) };
+        let encoded = self
+            .run(command, &mut dropped)
+            .map_err(|cause| format!("it does not fit their type ({cause})"))?;
+        // The old name would get its default, and the value under the new name would be lost.
+        if let Some(field) = dropped.absent.first() {
+            return Err(format!(
+                "their program needs the field `{field}`, which the proposer has removed or renamed"
+            ));
+        }
+        self.read_as_logged(&encoded)
+            .map_err(|cause| format!("their program cannot read its own encoding of it ({cause})"))?;
+
+        let mut proposal = with_application_command(&proposal, &encoded);
+        // A still older member may be down.
+        if self.schema.is_exact() && self.version > state.log.committed_configuration().application_version()
+        {
+            proposal = mark_as_newer(proposal);
+        }
+        if proposal.len() > state.config.entry_bytes_max {
+            return Err("their encoding of it is too large for a log entry".to_owned());
+        }
+        Ok(Transcoded { proposal, ignored_fields: dropped.fields.into_iter().collect() })
+    }
+
+    /// Fails if this node would stop at the command.
+    fn read_as_logged(&self, command: &[u8]) -> Result<Bytes, String> {
+        let mut dropped = Dropped::new(self.schema);
+        let encoded = self.run(command, &mut dropped)?;
+        match dropped.fields.first() {
+            Some(field) if self.schema.is_strict() => Err(format!("the type lacks the field `{field}`")),
+            _ => Ok(encoded),
+        }
+    }
+
+    /// The application's serde code may panic on another program's command. Its error may quote the whole command.
+    fn run(&self, command: &[u8], dropped: &mut Dropped) -> Result<Bytes, String> {
+        let result = caught(|| (self.transcode)(command, dropped)).and_then(|result| result);
+        result.map_err(|cause| cause.chars().take(CAUSE_CHARS_MAX).collect())
+    }
+}
+
+const CAUSE_CHARS_MAX: usize = 256;
