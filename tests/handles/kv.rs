@@ -96,3 +96,9 @@ async fn job_runner() {
     let waiter = job.start(&member).unwrap();
     check(&waiter, async || drop(holder.shutdown().await)).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn mirror() {
+    let member = start(&MemoryNetwork::new(1.into())).await;
+    check(&member.mirror("key"), async || drop(member.put("key", "value").await)).await;
+}

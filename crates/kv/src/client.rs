@@ -6,6 +6,7 @@ pub(crate) mod kv;
 pub(crate) mod lease;
 mod lease_calls;
 pub mod lock;
+pub(crate) mod mirror;
 pub(crate) mod scan;
 pub(crate) mod update;
 pub(crate) mod watch;

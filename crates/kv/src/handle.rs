@@ -1,4 +1,4 @@
-//! Monitoring and stopping a [`Member`](crate::Member) or a [`Lease`](crate::Lease), with the traits that all quorate crates share.
+//! Monitoring and stopping a [`Member`](crate::Member), a [`Lease`](crate::Lease) or a [`Mirror`], with the traits that all quorate crates share.
 
 #[doc(no_inline)]
 pub use quorate_raft::handle::{
@@ -7,3 +7,4 @@ pub use quorate_raft::handle::{
 };
 
 pub use crate::client::lease::{LeaseEvent, LeaseStatus};
+pub use crate::client::mirror::{Mirror, MirrorEvent, MirrorStatus};

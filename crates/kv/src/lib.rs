@@ -17,6 +17,7 @@
 //! [`Kv::get_checked`]: Kv::get_checked
 //! [`Kv::grant`]: Kv::grant
 //! [`Kv::lock`]: Kv::lock
+//! [`Kv::mirror`]: Kv::mirror
 //! [`Kv::put_typed`]: Kv::put_typed
 //! [`Kv::set_limits`]: Kv::set_limits
 //! [`Kv::update`]: Kv::update

@@ -15,6 +15,7 @@ mod history;
 mod jobs;
 mod leases;
 mod locks;
+mod mirrors;
 mod model;
 #[cfg(unix)]
 mod processes;
