@@ -82,6 +82,18 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "A job succeeds with a problem, such as an old backup that it cannot delete. The nodes' logs name it."
+      - alert: QuorateDiskNearlyFull
+        expr: quorate_cluster_disk_available_bytes / quorate_cluster_disk_size_bytes < 0.15
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Under 15 % of the volume is free, and a full disk stops the node. Enlarge the volume, or reclaim space."
+      - alert: QuorateSlowSyncs
+        expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(quorate_raft_sync_duration_seconds_bucket[5m]))) > 0.25
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Over 1 % of this node's log syncs take longer than 250 ms. Check its disk, and what else writes to that disk."
       - alert: QuorateBackupTooOld
         expr: min by (job) (quorate_cluster_backup_age_seconds) > 2 * max by (job) (quorate_cluster_backup_interval_seconds)
         for: 15m

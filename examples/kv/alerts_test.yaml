@@ -55,6 +55,27 @@ tests:
         exp_samples:
           - { labels: '{alertname="QuorateJobOverdue", name="hung"}', value: 1 }
           - { labels: '{alertname="QuorateJobWarning", name="late"}', value: 1 }
+  # The first node has room and a fast disk. The second has neither, and the third has not written anything.
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_cluster_disk_size_bytes{job="quorate", instance="1"}', values: 100x20 }
+      - { series: 'quorate_cluster_disk_available_bytes{job="quorate", instance="1"}', values: 20x20 }
+      - { series: 'quorate_cluster_disk_size_bytes{job="quorate", instance="2"}', values: 100x20 }
+      - { series: 'quorate_cluster_disk_available_bytes{job="quorate", instance="2"}', values: 10x20 }
+      - { series: 'quorate_raft_sync_duration_seconds_bucket{job="quorate", instance="1", le="0.25"}', values: 0+999x20 }
+      - { series: 'quorate_raft_sync_duration_seconds_bucket{job="quorate", instance="1", le="0.5"}', values: 0+1000x20 }
+      - { series: 'quorate_raft_sync_duration_seconds_bucket{job="quorate", instance="1", le="+Inf"}', values: 0+1000x20 }
+      - { series: 'quorate_raft_sync_duration_seconds_bucket{job="quorate", instance="2", le="0.25"}', values: 0+950x20 }
+      - { series: 'quorate_raft_sync_duration_seconds_bucket{job="quorate", instance="2", le="0.5"}', values: 0+1000x20 }
+      - { series: 'quorate_raft_sync_duration_seconds_bucket{job="quorate", instance="2", le="+Inf"}', values: 0+1000x20 }
+      - { series: 'quorate_raft_sync_duration_seconds_bucket{job="quorate", instance="3", le="0.5"}', values: 7x20 }
+      - { series: 'quorate_raft_sync_duration_seconds_bucket{job="quorate", instance="3", le="+Inf"}', values: 7x20 }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertname=~"QuorateDisk.*|QuorateSlow.*", alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{alertname="QuorateDiskNearlyFull", instance="2"}', value: 1 }
+          - { labels: '{alertname="QuorateSlowSyncs", instance="2"}', value: 1 }
   # The pods of one cluster disappear after 10 minutes, and those of the other after 30.
   - interval: 1m
     input_series:

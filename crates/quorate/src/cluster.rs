@@ -33,6 +33,8 @@ mod settings;
 mod admission;
 mod client;
 mod directory;
+#[cfg(all(feature = "metrics", unix))]
+mod disk_gauges;
 mod error;
 #[cfg(feature = "cluster-http")]
 mod http;

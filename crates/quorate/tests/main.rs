@@ -18,3 +18,4 @@ mod settings;
 mod sharded;
 #[cfg(unix)]
 mod signals;
+mod telemetry;

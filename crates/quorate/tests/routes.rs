@@ -40,7 +40,23 @@ async fn the_routes_follow_the_services_beside_idle_connections() {
     let (status, refusal) = ask(&cluster, "GET /safe-to-stop").await;
     assert!(status == 503 && refusal.contains("not safe to stop: kv: "), "{refusal}");
 
+    quorate::metrics::counter!("own_older_total", "kind" => "a").increment(2);
+    metrics_025::describe_gauge!("own_newer", "Its help.");
+    metrics_025::gauge!("own_newer", "kind" => "b").set(3);
+    kv.put("key", "value").await.unwrap();
     let metrics = ask(&cluster, "GET /metrics").await.1;
+    for line in [
+        "own_older_total{kind=\"a\"} 2",
+        "# HELP own_newer Its help.",
+        "own_newer{kind=\"b\"} 3",
+        "# TYPE quorate_raft_commit_duration_seconds histogram",
+        "# TYPE quorate_raft_sync_duration_seconds histogram",
+    ] {
+        assert!(metrics.lines().any(|it| it == line), "{line} is not in {metrics}");
+    }
+    for family in metrics.lines().filter_map(|line| line.strip_prefix("# TYPE quorate_")?.split(' ').next()) {
+        assert!(metrics.contains(&format!("# HELP quorate_{family} ")), "quorate_{family} has no help text");
+    }
     let rules =
         std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/kv/alerts.yaml"))
             .unwrap();

@@ -11,7 +11,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Response, StatusCode, header};
 use hyper_util::rt::TokioIo;
-use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
+use metrics_exporter_prometheus::PrometheusHandle;
 use quorate_driver::handle::{Task, Unhealthy, UnsafeToStop};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Mutex;
@@ -30,8 +30,7 @@ pub(super) struct Routes {
 }
 
 /// `None` if the program has installed a recorder of its own.
-static RECORDER: LazyLock<Option<PrometheusHandle>> =
-    LazyLock::new(|| PrometheusBuilder::new().install_recorder().ok());
+static RECORDER: LazyLock<Option<PrometheusHandle>> = LazyLock::new(crate::telemetry::prometheus::install);
 
 impl Routes {
     pub(super) async fn bind(

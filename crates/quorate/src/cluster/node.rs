@@ -226,6 +226,10 @@ impl Cluster {
             endpoint,
             routes,
         };
+        #[cfg(feature = "metrics")]
+        crate::telemetry::describe();
+        #[cfg(all(feature = "metrics", unix))]
+        super::disk_gauges::spawn(node, config.directory.clone(), lifecycle.clone());
         tracing::info!(cluster = config.name, %node, address, directory = %config.directory.display(), "started the node");
         Self {
             config: Arc::new(config),

@@ -196,7 +196,7 @@ pub(crate) fn start(
         start_time: config.start_time,
     };
     let monitor = check.map(|check| Monitor::start(check, config.scrub_interval, builder.inbox()));
-    let disk = Disk::new(storage, snapshots, Arc::downgrade(&links), monitor, healer);
+    let disk = Disk::new(config, storage, snapshots, Arc::downgrade(&links), monitor, healer);
     Ok(Running {
         driver: builder.start(core, host, disk),
         published,
@@ -418,6 +418,11 @@ impl RaftHost {
                 // The state machine's task publishes its progress, which must not pass the published commit index.
                 self.observer.status(cx.core().status());
                 let replies = self.replies(&batch);
+                #[cfg(feature = "metrics")]
+                for reply in replies.iter().flatten() {
+                    let waited = (cx.now() + self.proposal_timeout).since(reply.deadline);
+                    self.observer.metrics.commit_duration.record(waited);
+                }
                 self.queue_job(Job::Apply(batch, replies));
             }
             Output::Restore(meta) => {

@@ -103,10 +103,24 @@ impl DistributedLimiter {
     }
 
     pub(crate) fn begin(&self, key: u64) -> Check {
-        self.limiter.with_state(|state, now| state.check(now, key))
+        let check = self.limiter.with_state(|state, now| state.check(now, key));
+        #[cfg(feature = "metrics")]
+        if matches!(check, Check::Decided(Err(_))) {
+            self.limiter.rejections.increment(1);
+        }
+        check
     }
 
     pub(crate) async fn finish(&self, waiter: Waiter) -> Decision {
+        let decision = self.wait_for_decision(waiter).await;
+        #[cfg(feature = "metrics")]
+        if decision.is_err() {
+            self.limiter.rejections.increment(1);
+        }
+        decision
+    }
+
+    async fn wait_for_decision(&self, waiter: Waiter) -> Decision {
         let answer = tokio::time::timeout(self.limiter.config.deadline, waiter.decision).await;
         if let Ok(Ok(decision)) = answer {
             return decision;
@@ -137,6 +151,9 @@ pub(super) struct Limiter {
     changes: Notify,
     /// Holds at most two calls for each limiter and peer.
     calls: mpsc::UnboundedSender<Call>,
+    /// Wrapped, so that the feature does not change the limiter's auto traits.
+    #[cfg(feature = "metrics")]
+    rejections: std::panic::AssertUnwindSafe<metrics::Counter>,
 }
 
 /// A limiter's job for the task.
@@ -156,8 +173,19 @@ impl Limiter {
     ) -> Arc<Self> {
         let state = Mutex::new(State::new(config.clone(), members));
         let clock = TokioClock::new();
-        let limiter =
-            Arc::new(Self { name: name.to_owned(), id, config, clock, state, changes: Notify::new(), calls });
+        let limiter = Arc::new(Self {
+            name: name.to_owned(),
+            id,
+            config,
+            clock,
+            state,
+            changes: Notify::new(),
+            calls,
+            #[cfg(feature = "metrics")]
+            rejections: std::panic::AssertUnwindSafe(
+                metrics::counter!("quorate_resilience_limiter_rejections_total", "limiter" => name.to_owned()),
+            ),
+        });
         limiter.change(|_, _| ());
         limiter
     }

@@ -17,6 +17,7 @@ use crate::engine::{ApplyError, EngineInput, SnapshotReader, SnapshotTask, Snaps
 use crate::node::links::Links;
 use crate::node::stop::StopReason;
 use crate::storage::{Damage, Maintenance, SnapshotMeta, Storage, StorageError, Write, WriteId};
+use crate::types::config::Config;
 use crate::types::entry::Entry;
 use crate::types::envelope::Envelope;
 
@@ -48,10 +49,14 @@ pub(super) struct Disk {
     healer: Option<(Arc<dyn Maintenance>, u64)>,
     /// Whether that log has failed. Jobs are dropped until it is replaced.
     is_suspended: bool,
+    #[cfg(feature = "metrics")]
+    sync_timer: super::metrics::SyncTimer,
 }
 
 impl Disk {
     pub(super) fn new(
+        #[cfg_attr(not(feature = "metrics"), expect(unused_variables, reason = "only the metrics need it"))]
+        config: &Config,
         storage: Box<dyn Storage>,
         snapshots: Snapshots,
         links: Weak<dyn Links>,
@@ -68,6 +73,8 @@ impl Disk {
             _monitor: monitor,
             healer,
             is_suspended: false,
+            #[cfg(feature = "metrics")]
+            sync_timer: super::metrics::SyncTimer::new(config),
         }
     }
 
@@ -99,6 +106,10 @@ impl Disk {
             }
             _ if self.is_suspended => {}
             DiskJob::Write(write, reply) => {
+                #[cfg(feature = "metrics")]
+                if self.unsynced.is_none() {
+                    self.sync_timer.start();
+                }
                 if is_staged {
                     storage.stage(&write)?;
                 } else {
@@ -149,6 +160,8 @@ impl quorate_driver::Storage<RaftHost> for Disk {
         }
         if let Some(newest) = self.unsynced.take() {
             let synced = self.storage.sync().map(|()| Some(Input::Persisted(newest).into()));
+            #[cfg(feature = "metrics")]
+            self.sync_timer.finish();
             if let Some(input) = synced.or_else(|error| self.suspend_if_healable(error))? {
                 complete(input);
             }

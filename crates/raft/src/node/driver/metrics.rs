@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use metrics::{Counter, Gauge, counter, gauge};
+use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 use quorate_core::NodeId;
+use tokio::time::Instant;
 
 use crate::engine::status::Availability;
 use crate::engine::{Event, Status};
@@ -27,6 +28,7 @@ pub(super) struct Metrics {
     misconfigurations: Counter,
     pub(super) proposals: Counter,
     pub(super) proposals_failed: Counter,
+    pub(super) commit_duration: Histogram,
 }
 
 impl Metrics {
@@ -47,6 +49,7 @@ impl Metrics {
             misconfigurations: counter!("quorate_raft_misconfigurations_total", &labels),
             proposals: counter!("quorate_raft_proposals_total", &labels),
             proposals_failed: counter!("quorate_raft_proposals_failed_total", &labels),
+            commit_duration: histogram!("quorate_raft_commit_duration_seconds", &service_labels(config)),
             labels,
         }
     }
@@ -104,6 +107,38 @@ impl Drop for Metrics {
             gauge.set(0);
         }
     }
+}
+
+/// Measures how long the oldest write since the last sync waits until it is durable.
+///
+/// Groups that share a log share its sync, so the duration of one group's `Storage::sync` would often be zero.
+pub(super) struct SyncTimer {
+    duration: Histogram,
+    since: Option<Instant>,
+}
+
+impl SyncTimer {
+    pub(super) fn new(config: &Config) -> Self {
+        Self {
+            duration: histogram!("quorate_raft_sync_duration_seconds", &service_labels(config)),
+            since: None,
+        }
+    }
+
+    pub(super) fn start(&mut self) {
+        self.since = Some(Instant::now());
+    }
+
+    pub(super) fn finish(&mut self) {
+        if let Some(since) = self.since.take() {
+            self.duration.record(since.elapsed());
+        }
+    }
+}
+
+/// A histogram has many series, and a sharded service has many groups. So those groups share their histograms.
+fn service_labels(config: &Config) -> [(&'static str, String); 2] {
+    [("node", config.node.to_string()), ("service", config.service.clone().unwrap_or_default())]
 }
 
 type Reading = fn(&Status) -> u64;
