@@ -25,15 +25,16 @@ pub use self::vocabulary::{Misfit, Shape, ShapeKind, Vocabulary};
 /// ```
 /// use quorate_core::Schema;
 ///
-/// // The field `nickname` may be dropped. Losing any other field is an error.
-/// const SCHEMA: Schema = Schema::exact().removed(&["nickname"]);
+/// // The field `nickname` of `User` may be dropped. Any other loss is an error.
+/// const SCHEMA: Schema = Schema::exact().removed(&["User.nickname"]);
 /// assert!(SCHEMA.is_exact());
 /// ```
 ///
 /// # The rule of an exact schema
 ///
 /// 1. Values are stored with the names of their fields and variants, so you may add and reorder both.
-/// 2. A program refuses a stored value with a field or variant that its type lacks, whatever that field holds.
+/// 2. A program refuses a stored value with a field or variant that its type lacks, whatever that field holds. The key-value store's
+///    `update` keeps such a field instead.
 /// 3. A program may lose only the fields that it declares as [`removed`](Self::removed).
 /// 4. During a rolling upgrade of a replicated state machine, the older program ignores the fields that a higher
 ///    application version has added, so use those fields only once that version is committed.
@@ -71,7 +72,13 @@ impl Schema {
         Self { is_strict: false, is_exact: false, removed: &[] }
     }
 
-    /// Declares the fields whose data may be lost, by their stored names. A name applies in each struct.
+    /// Declares the fields whose data may be lost, by their stored names.
+    ///
+    /// `"User.note"` applies in the struct `User`, and in the variants of an enum `User`. `"note"` applies in each struct, so it would also
+    /// hide the rename of another struct's `note`.
+    ///
+    /// The struct's name is the one that serde reports, without a path. Serde reports none for a struct with `flatten` and for the structs
+    /// that it flattens, so their fields need the short form. With `#[serde(tag, content)]`, it reports the variant's name.
     #[must_use]
     pub const fn removed(self, fields: &'static [&'static str]) -> Self {
         Self { removed: fields, ..self }
@@ -86,4 +93,24 @@ impl Schema {
     pub const fn is_exact(&self) -> bool {
         self.is_exact
     }
+
+    /// Whether the removal of a field is declared. `owner` is the name of its struct, if that is known.
+    #[doc(hidden)]
+    pub fn declares(&self, owner: Option<&str>, field: &str) -> bool {
+        let is_named =
+            |removal: &str| owner.is_some_and(|owner| removal.split_once('.') == Some((owner, field)));
+        self.removed.iter().any(|removal| *removal == field || is_named(removal))
+    }
+
+    /// Whether a removal names its struct.
+    #[doc(hidden)]
+    pub fn names_structs(&self) -> bool {
+        self.removed.iter().any(|removal| removal.contains('.'))
+    }
+}
+
+/// The field of a removal, without its struct.
+#[cfg(feature = "alloc")]
+fn field_of(removal: &str) -> &str {
+    removal.split_once('.').map_or(removal, |(_, field)| field)
 }

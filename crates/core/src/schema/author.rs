@@ -4,7 +4,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::Schema;
+use super::{Schema, field_of};
 use crate::wire::{Error, Reader};
 
 /// The program that wrote a state.
@@ -27,6 +27,11 @@ impl Author {
             removed: schema.removed.iter().copied().map(String::from).collect(),
             skipped: skipped.into_iter().map(|(name, count)| (name.into(), count)).collect(),
         }
+    }
+
+    /// Whether it declares a field of this name as removed, in any struct.
+    pub fn has_removed(&self, field: &str) -> bool {
+        self.removed.iter().any(|removal| removal == field || field_of(removal) == field)
     }
 
     pub fn to_bytes(&self) -> Vec<u8> {

@@ -81,7 +81,7 @@ impl Dropped {
     pub fn note_absent(&mut self, field: &str) {
         let is_gone = match &self.author {
             // At the same version, only its declaration tells the author's removal from the reader's addition.
-            Some(author) => self.is_from_newer || author.removed.contains(field),
+            Some(author) => self.is_from_newer || author.has_removed(field),
             None => self.is_from_newer,
         };
         if is_gone && !self.is_declared(field) && self.absent.len() < Self::FIELDS_MAX {
@@ -115,10 +115,15 @@ impl Dropped {
         self
     }
 
-    /// Records a field. Returns false if its removal is declared.
-    #[cold]
+    /// Records a field of an unknown struct. Returns false if its removal is declared.
     pub fn note(&mut self, field: &str) -> bool {
-        let is_undeclared = !self.is_declared(field);
+        self.note_in(None, field)
+    }
+
+    /// Like [`note`](Self::note), with the name of the field's struct.
+    #[cold]
+    pub fn note_in(&mut self, owner: Option<&str>, field: &str) -> bool {
+        let is_undeclared = !self.schema.declares(owner, field);
         self.has_removed_data |= !is_undeclared;
         if is_undeclared && self.fields.len() < Self::FIELDS_MAX && !self.fields.contains(field) {
             self.fields.insert(field.into());

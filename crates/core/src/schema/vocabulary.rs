@@ -4,8 +4,8 @@ use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::Schema;
 use super::author::{name, put_names};
+use super::{Schema, field_of};
 use crate::wire::{Error, Reader};
 
 /// The fields and variants that one program's command type can decode.
@@ -69,7 +69,13 @@ pub enum Misfit {
 
 impl Vocabulary {
     pub fn new(version: u32, schema: Schema, shapes: Vec<Shape>) -> Self {
-        let removed = schema.removed.iter().copied().map(String::from).collect();
+        // A shape has no name, so each removal stands for the fields of that name in all structs.
+        let removed = schema
+            .removed
+            .iter()
+            .flat_map(|removal| [removal, field_of(removal)])
+            .map(String::from)
+            .collect();
         Self { version, is_exact: schema.is_exact, removed, shapes }
     }
 

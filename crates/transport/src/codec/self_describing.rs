@@ -1,15 +1,21 @@
 //! The storage encoding for users' values. The [design page](crate::manual::design) gives its layout.
 
 mod absences;
+mod carry;
 mod census;
 mod decoder;
+mod differences;
 mod digest;
 mod encoder;
 mod error;
 mod filler;
 mod layout;
 mod losses;
+mod notes;
+mod removals;
+mod rewrite;
 mod token;
+mod tree;
 mod vocabulary;
 
 use std::collections::BTreeSet;
@@ -23,6 +29,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 
 use self::census::{Census, Emptiness};
 use self::decoder::Decoded;
+use self::encoder::Noted;
 use super::{Bincode, Codec, CodecError};
 use crate::Scratch;
 
@@ -49,6 +56,7 @@ fn collection_name<T>() -> &'static str {
 /// - A variant is inserted or moved.
 /// - An integer changes to a type that holds the stored number, or `f32` changes to `f64`.
 /// - `T` changes to `Option<T>`, unless `T` is an `Option`. The older type can still read `Some`.
+/// - A program without the field has kept it in a flattened map of `serde_json::Value`, and has written it back.
 /// - A newtype becomes a struct whose first field has `#[serde(rename = "(newtype)")]`. While its other fields are
 ///   skipped with `skip_serializing_if`, it is stored as the newtype was. Such a struct does not decode inside `flatten`,
 ///   `tag` and `untagged`, and does not encode as the first field of another.
@@ -144,22 +152,70 @@ impl SelfDescribing {
             if !is_doubtful && !dropped.is_upgrade && !dropped.may_have_absent_fields() {
                 return Ok(value);
             }
-            let encoded = encoder::with_skipped(&value, self.depth_max);
+            let encoded = if dropped.schema.names_structs() {
+                encoder::with_notes(&value, self.depth_max)
+            } else {
+                encoder::with_skipped(&value, self.depth_max)
+            };
             // Serializing may have changed it, so the caller gets a new one.
             drop(value);
             let decodes = |edited: &[u8]| catch_unwind(|| self.decode::<T>(edited).is_ok()).unwrap_or(false);
             let keeps = |edited: &[u8]| {
                 let encode_again =
                     || encoder::with_skipped(&self.decode::<T>(edited).ok()?, self.depth_max).ok();
-                catch_unwind(encode_again).ok().flatten().map(|(kept, _)| kept.to_vec())
+                catch_unwind(encode_again).ok().flatten().map(|kept| kept.bytes.to_vec())
             };
-            if let Ok((kept, skipped)) = encoded {
+            if let Ok(kept) = encoded {
                 let user_type = losses::UserType { decodes: &decodes, keeps: &keeps };
-                compare(bytes, &kept, &skipped, user_type, dropped)
+                compare(bytes, &kept, user_type, dropped)
                     .map_err(|error| error.into_codec(CodecError::Decode))?;
             }
             self.decode(bytes)
         })
+    }
+
+    /// Encodes `changed`, which was decoded from `stored` and then changed, together with the stored fields that `T` does not read. It
+    /// drops the fields that `schema` declares as removed. Returns `None` if the stored value needs no write.
+    #[doc(hidden)]
+    pub fn rewrite<T: Serialize + DeserializeOwned>(
+        &self,
+        stored: &[u8],
+        changed: &T,
+        schema: Schema,
+    ) -> Result<Option<Bytes>, CodecError> {
+        let baseline = self.reencode::<T>(stored)?;
+        let changed = encoder::with_notes(changed, self.depth_max)
+            .map_err(|error| error.into_codec(CodecError::Encode))?;
+        // Most values were written by the same type, and then need no comparison of their parts.
+        if stored == &baseline.bytes[..] && !is_permutation(stored, &changed.bytes) {
+            return Ok(Some(changed.bytes.into_bytes()));
+        }
+        let reencode = |bytes: &[u8]| catch_unwind(|| self.reencode::<T>(bytes).ok()).ok().flatten();
+        match rewrite::rewrite(stored, &baseline, &changed, schema, &reencode) {
+            Ok(bytes) => Ok(bytes.map(Bytes::from)),
+            Err(error) => Err(error.into_codec(CodecError::Decode)),
+        }
+    }
+
+    /// Fails if `T` reads a stored field that it does not write, unless `schema` declares that field as removed.
+    #[doc(hidden)]
+    pub fn check_written<T: Serialize + DeserializeOwned>(
+        &self,
+        stored: &[u8],
+        schema: Schema,
+    ) -> Result<(), CodecError> {
+        let baseline = self.reencode::<T>(stored)?;
+        if stored == &baseline.bytes[..] {
+            return Ok(());
+        }
+        let reencode = |bytes: &[u8]| catch_unwind(|| self.reencode::<T>(bytes).ok()).ok().flatten();
+        rewrite::check_written(stored, &baseline, schema, &reencode)
+            .map_err(|error| error.into_codec(CodecError::Decode))
+    }
+
+    fn reencode<T: Serialize + DeserializeOwned>(self, bytes: &[u8]) -> Result<Noted, CodecError> {
+        encoder::with_notes(&self.decode::<T>(bytes)?, self.depth_max)
+            .map_err(|error| error.into_codec(CodecError::Encode))
     }
 
     /// Encodes a state, and returns the facts that its reader needs.
@@ -171,7 +227,7 @@ impl SelfDescribing {
         schema: Schema,
     ) -> Result<(Bytes, Author), CodecError> {
         match encoder::with_skipped(value, self.depth_max) {
-            Ok((bytes, skipped)) => Ok((bytes.into_bytes(), Author::new(version, schema, skipped))),
+            Ok(noted) => Ok((noted.bytes.into_bytes(), Author::new(version, schema, noted.skipped))),
             Err(error) => Err(error.into_codec(CodecError::Encode)),
         }
     }
@@ -268,20 +324,29 @@ impl SelfDescribing {
 #[cold]
 fn compare(
     stored: &[u8],
-    kept: &[u8],
-    skipped: &encoder::Skipped,
+    kept: &Noted,
     user_type: losses::UserType<'_>,
     dropped: &mut Dropped,
 ) -> error::Result<()> {
-    if is_only_reordered(stored, kept, dropped)? {
+    let mut undeclared = None;
+    if dropped.schema.names_structs() && (stored != &kept.bytes[..] || dropped.may_have_absent_fields()) {
+        // The search for losses decodes edited copies, so it needs a value that decodes.
+        undeclared =
+            Some(removals::take_out(stored, kept, dropped)?).filter(|rest| (user_type.decodes)(&rest.stored));
+    }
+    let stored = undeclared.as_ref().map_or(stored, |rest| &rest.stored);
+    if is_only_reordered(stored, &kept.bytes, dropped)? {
         dropped.fields.clear();
     } else {
-        losses::find(stored, kept, skipped, user_type, dropped)?;
+        losses::find(stored, &kept.bytes, &kept.skipped, user_type, dropped)?;
     }
-    if dropped.may_have_absent_fields() {
-        absences::find(stored, kept, skipped, dropped)?;
+    if !dropped.may_have_absent_fields() {
+        return Ok(());
     }
-    Ok(())
+    match &undeclared {
+        Some(rest) => absences::find(stored, &rest.kept, &rest.skipped, dropped),
+        None => absences::find(stored, &kept.bytes, &kept.skipped, dropped),
+    }
 }
 
 /// Whether the two encodings differ only in their order, as those of a `HashMap` do.

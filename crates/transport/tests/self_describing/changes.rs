@@ -169,3 +169,39 @@ fn an_older_type_reads_a_value_that_was_wrapped_in_some() {
     assert_eq!(codec.decode(&stored), Ok((2u8, true, "a".to_owned(), vec![1u8, 2])));
     assert!(codec.decode::<u32>(&codec.encode(&None::<u32>).unwrap()).is_err());
 }
+
+#[test]
+fn fields_survive_a_program_that_keeps_them_as_json_values() {
+    #[derive(Serialize, Deserialize, PartialEq, Debug)]
+    enum Status {
+        Open,
+        Held(Option<u8>),
+        Moved(u8, u8),
+        Paid { amount: f32, note: Option<String> },
+    }
+    #[derive(Serialize, Deserialize, PartialEq, Debug)]
+    struct New {
+        id: u8,
+        unset: Option<String>,
+        set: Option<String>,
+        history: Vec<Status>,
+    }
+    #[derive(Serialize, Deserialize)]
+    struct Old {
+        id: u8,
+        #[serde(flatten)]
+        extra: serde_json::Map<String, serde_json::Value>,
+    }
+    let history =
+        vec![Status::Open, Status::Held(None), Status::Moved(1, 2), Status::Paid { amount: 0.1, note: None }];
+    let new = New { id: 1, unset: None, set: Some("a".into()), history };
+    let exact = quorate_core::Schema::exact();
+    let rewritten = encode(&CODEC.decode_checked::<Old>(&encode(&new), exact).unwrap());
+
+    let mut dropped = quorate_core::schema::Dropped::new(exact);
+    dropped.is_upgrade = true;
+    assert_eq!(CODEC.decode_noting(&rewritten, &mut dropped), Ok(new));
+    assert_eq!(dropped.check(), Ok(()));
+    round_trip((Some(()), None::<()>));
+    refused::<Status>(&serde_json::json!({ "Held": 1, "Open": null }), "the type is an enum");
+}

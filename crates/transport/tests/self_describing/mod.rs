@@ -5,6 +5,8 @@ mod digest;
 mod dropped;
 mod layouts;
 mod limits;
+mod removals;
+mod rewrites;
 mod round_trips;
 
 use std::collections::BTreeMap;

@@ -56,7 +56,7 @@ pub(super) fn find(stored: &[u8], kept: &[u8], skipped: &Skipped, dropped: &mut 
     // An absent field may have a struct as its default, and that struct's skipped fields need no report of their own.
     let default_structs = after.structs_missing_from(&before);
     for &name in skipped.keys() {
-        let is_known_gone = dropped.may_be_renamed || author.removed.contains(name);
+        let is_known_gone = dropped.may_be_renamed || author.has_removed(name);
         let excused = if is_known_gone { 0 } else { default_structs };
         if missing_occurrences(name) > excused {
             dropped.note_absent(name);

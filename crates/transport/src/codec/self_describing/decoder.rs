@@ -124,8 +124,8 @@ impl<'de> Decoder<'de> {
         result
     }
 
-    fn named<V: Visitor<'de>>(&mut self, fields: usize, visitor: V) -> Result<V::Value> {
-        let mut named = Named::new(self);
+    fn named<V: Visitor<'de>>(&mut self, name: &'static str, fields: usize, visitor: V) -> Result<V::Value> {
+        let mut named = Named::new(self, name);
         let mut result = visitor.visit_map(&mut named);
         named.close(fields, &mut result);
         result
@@ -180,6 +180,16 @@ impl<'de> Decoder<'de> {
     fn variant_as_map<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value> {
         let name = self.name()?;
         visitor.visit_map(VariantEntry { decoder: self, name, key_read: false })
+    }
+
+    /// Reads the name of a variant that was stored as a map with one entry, as a `serde_json::Value` writes it back.
+    #[cold]
+    fn key_as_variant(&mut self) -> Result<&'de str> {
+        // The first field of a struct is no variant.
+        if self.reader.is_at_name() {
+            return Err(Error::new(NOT_A_VARIANT));
+        }
+        self.name().map_err(|_| Error::new(NOT_A_VARIANT))
     }
 }
 
@@ -295,6 +305,10 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
     fn deserialize_f32<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         match self.required()? {
             Token::F32(number) => visitor.visit_f32(number),
+            // A `serde_json::Value` writes an `f32` back as an `f64`.
+            Token::F64(number) if f64::from(number as f32).to_bits() == number.to_bits() => {
+                visitor.visit_f32(number as f32)
+            }
             other => Err(mismatch(other, &visitor)),
         }
     }
@@ -331,7 +345,8 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        if self.reader.skip(token::NONE) {
+        // A `serde_json::Value` writes `None` back as a unit.
+        if self.reader.skip(token::NONE) || self.reader.skip(token::UNIT) {
             return visitor.visit_none();
         }
         // The tag is optional, because many `serialize_with` functions write `Some(value)` as the bare value.
@@ -376,7 +391,7 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
 
     fn deserialize_struct<V: Visitor<'de>>(
         self,
-        _: &'static str,
+        name: &'static str,
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value> {
@@ -385,22 +400,28 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
         }
         match self.required()? {
             Token::Map if self.in_order => self.fields(fields, visitor),
-            Token::Map => self.named(fields.len(), visitor),
+            Token::Map => self.named(name, fields.len(), visitor),
             other => Err(mismatch(other, &visitor)),
         }
     }
 
     fn deserialize_enum<V: Visitor<'de>>(
         self,
-        _: &'static str,
+        enum_name: &'static str,
         _: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value> {
-        let (name, has_data) = match self.required()? {
-            Token::Text(name) => (name, false),
-            Token::Variant => (self.name()?, true),
+        let token = self.required()?;
+        let name = match token {
+            Token::Text(name) => name,
+            Token::Variant => self.name()?,
+            Token::Map => self.key_as_variant()?,
             other => return Err(mismatch(other, &visitor)),
         };
-        visitor.visit_enum(Variant { decoder: self, name, has_data })
+        let has_data = !matches!(token, Token::Text(_));
+        let is_map = matches!(token, Token::Map);
+        visitor.visit_enum(Variant { decoder: self, enum_name, name, has_data, is_map })
     }
 }
+
+const NOT_A_VARIANT: &str = "the stored value is a struct or map, but the type is an enum";

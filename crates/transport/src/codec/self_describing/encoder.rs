@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::ser::{self, Serialize, Serializer};
 
 use super::error::{Depth, Error, Result};
+use super::notes::{Note, Notes, is_tag};
 use super::token::{self, Writer};
 use super::{NEWTYPE, collection_name};
 use crate::Scratch;
@@ -24,22 +25,42 @@ pub(super) fn sorted<T: Serialize + ?Sized>(value: &T, depth_max: usize) -> Resu
     Encoder { sorts: true, ..Encoder::new(depth_max) }.finish(value)
 }
 
-/// Also returns the fields that `skip_serializing_if` has left out.
-pub(super) fn with_skipped<T: Serialize>(value: &T, depth_max: usize) -> Result<(Scratch, Skipped)> {
-    let mut encoder = Encoder { skipped: Some(Skipped::new()), ..Encoder::new(depth_max) };
+/// An encoding with what serde has said about the value.
+pub(super) struct Noted {
+    pub(super) bytes: Scratch,
+    pub(super) skipped: Skipped,
+    pub(super) notes: Notes,
+}
+
+/// Takes no notes, which would cost memory for each struct.
+pub(super) fn with_skipped<T: Serialize>(value: &T, depth_max: usize) -> Result<Noted> {
+    noted(value, depth_max, None)
+}
+
+pub(super) fn with_notes<T: Serialize>(value: &T, depth_max: usize) -> Result<Noted> {
+    noted(value, depth_max, Some(Notes::new()))
+}
+
+fn noted<T: Serialize>(value: &T, depth_max: usize, notes: Option<Notes>) -> Result<Noted> {
+    let mut encoder = Encoder { skipped: Some(Skipped::new()), notes, ..Encoder::new(depth_max) };
     value.serialize(&mut encoder)?;
     encoder.depth.finish()?;
-    Ok((encoder.writer.finish(), encoder.skipped.unwrap_or_default()))
+    Ok(Noted {
+        bytes: encoder.writer.finish(),
+        skipped: encoder.skipped.unwrap_or_default(),
+        notes: encoder.notes.unwrap_or_default(),
+    })
 }
 
 struct Encoder {
-    writer: Writer,
+    writer: Writer<'static>,
     depth: Depth,
     /// Items must then be movable, so there are no runs and no interned names.
     sorts: bool,
     /// The offset of the value of a [`NEWTYPE`] field that is being written, or zero.
     content_at: usize,
     skipped: Option<Skipped>,
+    notes: Option<Notes>,
 }
 
 impl Encoder {
@@ -51,6 +72,7 @@ impl Encoder {
             sorts: false,
             content_at: 0,
             skipped: None,
+            notes: None,
         }
     }
 
@@ -63,6 +85,37 @@ impl Encoder {
     #[inline]
     fn name(&mut self, name: &'static str) {
         if self.sorts { self.writer.text(name) } else { self.writer.name(name) }
+    }
+
+    /// Describes the value that is written next.
+    #[cold]
+    fn note(&mut self, note: Note) {
+        if let Some(notes) = &mut self.notes {
+            notes.insert(self.writer.offset(), note);
+        }
+    }
+
+    #[inline]
+    fn note_if_tag<T: ?Sized>(&mut self) {
+        if self.notes.is_some() && is_tag::<T>() {
+            self.note(Note::Tag);
+        }
+    }
+
+    #[inline]
+    fn open_tuple(&mut self, levels: usize, runs: bool) -> Result<Compound<'_>> {
+        if self.notes.is_some() {
+            self.note(Note::Tuple);
+        }
+        self.open(token::SEQUENCE, levels, runs)
+    }
+
+    #[inline]
+    fn open_struct(&mut self, name: &'static str, levels: usize) -> Result<Compound<'_>> {
+        if self.notes.is_some() {
+            self.note(Note::Struct { name, skipped: Vec::new() });
+        }
+        self.open(token::MAP, levels, false)
     }
 
     #[inline]
@@ -88,8 +141,10 @@ impl Encoder {
         for _ in 0..levels {
             self.depth.enter()?;
         }
+        let at = self.writer.offset();
         self.writer.tag(tag);
         Ok(Compound {
+            at,
             runs: runs && !self.sorts,
             encoder: self,
             levels,
@@ -200,6 +255,9 @@ impl<'a> Serializer for &'a mut Encoder {
     fn collect_seq<I: IntoIterator<Item: Serialize>>(self, items: I) -> Result<()> {
         let is_set = |name: &str| name.ends_with("Set") || name == "BinaryHeap";
         let sorts = self.sorts && is_set(collection_name::<I>());
+        if self.notes.is_some() && is_set(collection_name::<I>()) {
+            self.note(Note::Set);
+        }
         let mut compound = self.open(token::SEQUENCE, 1, true)?;
         for item in items {
             compound.start_item(sorts);
@@ -213,11 +271,11 @@ impl<'a> Serializer for &'a mut Encoder {
     }
 
     fn serialize_tuple(self, len: usize) -> Result<Compound<'a>> {
-        self.open(token::SEQUENCE, 1, len >= RUN_TUPLE_MIN)
+        self.open_tuple(1, len >= RUN_TUPLE_MIN)
     }
 
     fn serialize_tuple_struct(self, _: &'static str, _: usize) -> Result<Compound<'a>> {
-        self.open(token::SEQUENCE, 1, false)
+        self.open_tuple(1, false)
     }
 
     fn serialize_tuple_variant(
@@ -228,32 +286,34 @@ impl<'a> Serializer for &'a mut Encoder {
         _: usize,
     ) -> Result<Compound<'a>> {
         self.variant(name);
-        self.open(token::SEQUENCE, 2, false)
+        self.open_tuple(2, false)
     }
 
     fn serialize_map(self, _: Option<usize>) -> Result<Compound<'a>> {
         self.open(token::MAP, 1, false)
     }
 
-    fn serialize_struct(self, _: &'static str, len: usize) -> Result<Compound<'a>> {
-        Ok(Compound { is_newtype: len == 1, ..self.open(token::MAP, 1, false)? })
+    fn serialize_struct(self, name: &'static str, len: usize) -> Result<Compound<'a>> {
+        Ok(Compound { is_newtype: len == 1, ..self.open_struct(name, 1)? })
     }
 
     fn serialize_struct_variant(
         self,
-        _: &'static str,
+        enum_name: &'static str,
         _: u32,
         name: &'static str,
         _: usize,
     ) -> Result<Compound<'a>> {
         self.variant(name);
-        self.open(token::MAP, 2, false)
+        self.open_struct(enum_name, 2)
     }
 }
 
 /// An open sequence or map.
 struct Compound<'a> {
     encoder: &'a mut Encoder,
+    /// The offset of its first byte.
+    at: usize,
     levels: usize,
     runs: bool,
     /// The offsets of the items that are to be sorted.
@@ -278,6 +338,16 @@ impl Compound<'_> {
         value.serialize(&mut *self.encoder)
     }
 
+    fn note_skipped(&mut self, name: &'static str) {
+        if let Some(skipped) = &mut self.encoder.skipped {
+            *skipped.entry(name).or_default() += 1;
+        }
+        let note = self.encoder.notes.as_mut().and_then(|notes| notes.get_mut(&self.at));
+        if let Some(Note::Struct { skipped, .. }) = note {
+            skipped.push(name);
+        }
+    }
+
     /// Starts a [`NEWTYPE`] field.
     fn start_content(&mut self) -> Result<()> {
         let encoder = &mut *self.encoder;
@@ -285,9 +355,12 @@ impl Compound<'_> {
             return Err(Error::new("a `(newtype)` field cannot hold a struct that has one too"));
         }
         if self.is_newtype {
-            encoder.writer.untag()
+            encoder.writer.untag();
+            if let Some(notes) = &mut encoder.notes {
+                notes.remove(&self.at);
+            }
         } else {
-            encoder.name(NEWTYPE)
+            encoder.name(NEWTYPE);
         }
         encoder.content_at = encoder.writer.offset();
         Ok(())
@@ -335,6 +408,7 @@ impl ser::SerializeMap for Compound<'_> {
     }
 
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<()> {
+        self.encoder.note_if_tag::<T>();
         self.item(value)
     }
 
@@ -356,13 +430,14 @@ macro_rules! named {
                     self.is_newtype = false;
                     self.encoder.name(name);
                 }
+                self.encoder.note_if_tag::<T>();
                 value.serialize(&mut *self.encoder).map_err(|error| error.within(name))
             }
 
             #[inline]
             fn skip_field(&mut self, name: &'static str) -> Result<()> {
-                if let Some(skipped) = &mut self.encoder.skipped {
-                    *skipped.entry(name).or_default() += 1;
+                if self.encoder.skipped.is_some() {
+                    self.note_skipped(name);
                 }
                 Ok(())
             }

@@ -236,6 +236,6 @@ fn text(text: &str) -> Vec<u8> {
 }
 
 /// A value that serde can buffer, but that no usual type accepts: a map whose key is a list.
-const NO_TYPE: [u8; 6] = [MAP, SEQUENCE, TRUE, END, UNIT, END];
+pub(super) const NO_TYPE: [u8; 6] = [MAP, SEQUENCE, TRUE, END, UNIT, END];
 /// Each one costs a few passes over the value.
 const SUSPECTS_MAX: usize = 64;

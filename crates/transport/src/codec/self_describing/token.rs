@@ -125,9 +125,9 @@ struct Run {
     end: usize,
 }
 
-pub(super) struct Writer {
+pub(super) struct Writer<'a> {
     out: Scratch,
-    names: Names<'static>,
+    names: Names<'a>,
     /// Where the search for a name starts. Fields repeat in order, so the first try usually hits.
     next_name: usize,
     /// A number that is written at this offset goes into a run.
@@ -135,7 +135,7 @@ pub(super) struct Writer {
     run: Run,
 }
 
-impl Writer {
+impl<'a> Writer<'a> {
     pub(super) fn new() -> Self {
         let mut out = Scratch::default();
         out.extend_from_slice(&PREFIX);
@@ -227,7 +227,7 @@ impl Writer {
         self.counted(BYTES, bytes);
     }
 
-    pub(super) fn name(&mut self, name: &'static str) {
+    pub(super) fn name(&mut self, name: &'a str) {
         if name.len() > NAME_MAX {
             return self.text(name);
         }
@@ -247,6 +247,32 @@ impl Writer {
             }
         }
         self.next_name = known.map_or(0, |index| index + 1);
+    }
+
+    /// Writes a token that was read. A number does not go into a run.
+    pub(super) fn token(&mut self, token: Token<'_>) {
+        match token {
+            Token::Unit => self.tag(UNIT),
+            Token::Bool(value) => self.tag(if value { TRUE } else { FALSE }),
+            Token::Unsigned(number) => self.unsigned(number.into()),
+            Token::Negative(number) => self.signed(number.into()),
+            Token::WideUnsigned(bytes) => self.unsigned(u128::from_le_bytes(bytes)),
+            Token::WideNegative(bytes) => self.signed(i128::from_le_bytes(bytes)),
+            Token::F32(number) => self.tagged(F32, &number.to_le_bytes()),
+            Token::F64(number) => self.tagged(F64, &number.to_le_bytes()),
+            Token::Text(text) => self.text(text),
+            Token::Bytes(bytes) => self.bytes(bytes),
+            Token::None => self.tag(NONE),
+            Token::Some => self.tag(SOME),
+            Token::Sequence => self.tag(SEQUENCE),
+            Token::Map => self.tag(MAP),
+            Token::Variant => self.tag(VARIANT),
+        }
+    }
+
+    /// Copies an encoded value. It must hold no name, because names are numbered in each encoding.
+    pub(super) fn encoded(&mut self, bytes: &[u8]) {
+        self.out.extend_from_slice(bytes);
     }
 
     /// Lets the next token go into a run, if it is a number.
@@ -340,6 +366,29 @@ impl<'a> Reader<'a> {
                 Some(usize::from(u16::from_le_bytes([low, high])).min(self.input.len()))
             }
             _ => None,
+        }
+    }
+
+    /// Consumes a sequence that consists of runs, if one is next, and returns its bytes.
+    pub(super) fn list_of_numbers(&mut self) -> Option<&'a [u8]> {
+        if self.run_left > 0 || !matches!(self.input, [SEQUENCE, RUN_UNSIGNED..=RUN_F64, ..]) {
+            return None;
+        }
+        let mut at = 1;
+        loop {
+            match *self.input.get(at..)? {
+                [END, ..] => return self.take(at + 1).ok(),
+                [tag @ RUN_UNSIGNED..=RUN_F64, low, high, ..] => {
+                    let width: usize = match tag {
+                        RUN_F32 => 4,
+                        RUN_F64 => 8,
+                        RUN_SIGNED.. => 1 << (tag - RUN_SIGNED),
+                        _ => 1 << (tag - RUN_UNSIGNED),
+                    };
+                    at += 3 + width * usize::from(u16::from_le_bytes([low, high]));
+                }
+                _ => return None,
+            }
         }
     }
 

@@ -6,7 +6,7 @@ use serde::de::{
     VariantAccess, Visitor,
 };
 
-use super::{Decoder, Error, NEWTYPE, Result, token};
+use super::{Decoder, Error, NEWTYPE, NOT_A_VARIANT, Result, token};
 
 /// An open sequence or map.
 pub(super) struct Items<'a, 'de> {
@@ -67,6 +67,8 @@ impl<'de> MapAccess<'de> for Items<'_, 'de> {
 /// It also stands in for a stored value that has become a struct, because a visitor is compiled again for each type of map.
 pub(super) struct Named<'a, 'de> {
     items: Items<'a, 'de>,
+    /// The name of the struct, or of the enum whose variant it is.
+    name: &'static str,
     /// Whether only the value of its `(newtype)` field was stored, without a name or an end.
     is_newtype: bool,
     /// Whether it was stored as a map, as a struct with `flatten` also is.
@@ -76,22 +78,22 @@ pub(super) struct Named<'a, 'de> {
 
 impl<'a, 'de> Named<'a, 'de> {
     #[inline]
-    pub(super) fn new(decoder: &'a mut Decoder<'de>) -> Self {
+    pub(super) fn new(decoder: &'a mut Decoder<'de>, name: &'static str) -> Self {
         let mut items = Items { decoder, ended: false, key: "" };
         let is_map = !items.decoder.reader.is_at_name() && !items.has_ended();
-        Self { items, is_newtype: false, is_map, has_known_field: false }
+        Self { items, name, is_newtype: false, is_map, has_known_field: false }
     }
 
     /// A struct whose only field is the next value. It is not closed.
     pub(super) fn newtype(decoder: &'a mut Decoder<'de>) -> Self {
         let items = Items { decoder, ended: false, key: NEWTYPE };
-        Self { items, is_newtype: true, is_map: false, has_known_field: false }
+        Self { items, name: "", is_newtype: true, is_map: false, has_known_field: false }
     }
 
     /// A struct without fields, which lets a unit variant gain fields with defaults. It is not closed.
     fn empty(decoder: &'a mut Decoder<'de>) -> Self {
         let items = Items { decoder, ended: true, key: "" };
-        Self { items, is_newtype: false, is_map: false, has_known_field: false }
+        Self { items, name: "", is_newtype: false, is_map: false, has_known_field: false }
     }
 
     /// Moves to the next field, and returns whether there is one.
@@ -117,8 +119,8 @@ impl<'a, 'de> Named<'a, 'de> {
             return;
         }
         match decoder.ignored.take() {
-            Some(true) => decoder.is_doubtful |= decoder.dropped.note(key),
-            Some(false) => decoder.is_doubtful |= !decoder.dropped.is_declared(key),
+            Some(true) => decoder.is_doubtful |= decoder.dropped.note_in(Some(self.name), key),
+            Some(false) => decoder.is_doubtful |= !decoder.dropped.schema.declares(Some(self.name), key),
             None => self.has_known_field = true,
         }
     }
@@ -189,15 +191,19 @@ impl<'de> MapAccess<'de> for VariantEntry<'_, 'de> {
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value> {
-        let variant = Variant { decoder: self.decoder, name: self.name, has_data: true };
+        let variant =
+            Variant { decoder: self.decoder, enum_name: "", name: self.name, has_data: true, is_map: false };
         variant.newtype_variant_seed(seed)
     }
 }
 
 pub(super) struct Variant<'a, 'de> {
     pub(super) decoder: &'a mut Decoder<'de>,
+    pub(super) enum_name: &'static str,
     pub(super) name: &'de str,
     pub(super) has_data: bool,
+    /// Whether it was stored as a map with one entry.
+    pub(super) is_map: bool,
 }
 
 impl<'de> Variant<'_, 'de> {
@@ -207,7 +213,10 @@ impl<'de> Variant<'_, 'de> {
                 Error::invalid_type(Unexpected::UnitVariant, &"a variant with data").within(self.name)
             );
         }
-        let result = read(self.decoder);
+        let mut result = read(self.decoder);
+        if self.is_map && result.is_ok() && !self.decoder.reader.skip(token::END) {
+            result = Err(Error::new(NOT_A_VARIANT));
+        }
         self.decoder.leave(&result);
         result.map_err(|error| error.within(self.name))
     }
@@ -246,6 +255,7 @@ impl<'de> VariantAccess<'de> for Variant<'_, 'de> {
             let value = visitor.visit_map(&mut Named::empty(self.decoder));
             return value.map_err(|error| error.within(self.name));
         }
-        self.data(|decoder| decoder.deserialize_struct("", fields, visitor))
+        let enum_name = self.enum_name;
+        self.data(|decoder| decoder.deserialize_struct(enum_name, fields, visitor))
     }
 }
