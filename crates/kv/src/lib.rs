@@ -14,7 +14,7 @@
 //! [`Kv`]: Kv
 //! [`Kv::campaign`]: Kv::campaign
 //! [`Kv::count`]: Kv::count
-//! [`Kv::get_checked`]: Kv::get_checked
+//! [`Kv::get_typed`]: Kv::get_typed
 //! [`Kv::grant`]: Kv::grant
 //! [`Kv::lock`]: Kv::lock
 //! [`Kv::mirror`]: Kv::mirror

@@ -238,11 +238,51 @@ async fn an_update_keeps_the_lease_and_erases_no_field_of_a_newer_program() {
         let lease = kv.lease(60 * SECOND).await.unwrap();
         let disabled = quorate_kv::encode(&New { logins: 0, enabled: false }).unwrap();
         kv.put_with_lease("user", disabled, lease.id()).await.unwrap();
-        let old = kv.update("user", exact, |user: &mut Option<Old>| user.as_mut().unwrap().logins += 1).await;
-        assert!(matches!(old, Err(Error::Codec(text)) if text.contains("`enabled`")));
+        kv.update("user", exact, |user: &mut Option<Old>| user.as_mut().unwrap().logins += 1).await.unwrap();
+        assert_eq!(kv.get_typed::<Old>("user").await.unwrap().unwrap().logins, 1);
         kv.update("user", exact, |user: &mut Option<New>| user.as_mut().unwrap().logins += 1).await.unwrap();
         let entry = kv.get("user").await.unwrap().unwrap();
-        assert_eq!((entry.decode::<New>().unwrap().logins, entry.lease), (1, Some(lease.id())));
+        assert_eq!((entry.decode::<New>().unwrap().logins, entry.lease), (2, Some(lease.id())));
+        assert!(!entry.decode::<New>().unwrap().enabled);
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_update_drops_a_declared_field_and_refuses_to_lose_another() {
+    use quorate_kv::raft::state_machine::Schema;
+
+    #[derive(Serialize, Deserialize)]
+    struct Old {
+        logins: u64,
+        password: String,
+    }
+    #[derive(Serialize, Deserialize)]
+    struct User {
+        logins: u64,
+        #[serde(default, skip_serializing, rename = "password")]
+        _password: String,
+    }
+    #[derive(Serialize, Deserialize)]
+    struct Without {
+        logins: u64,
+    }
+    on_both(async |kv| {
+        let old = Old { logins: 0, password: "secret".into() };
+        let revision = kv.put_typed("user", &old).await.unwrap();
+        let count = |user: &mut Option<User>| user.as_mut().unwrap().logins += 1;
+        let error = kv.update("user", Schema::exact(), count).await.unwrap_err();
+        assert!(error.outcome() == Outcome::NotDone && error.to_string().contains("`password`"), "{error}");
+        assert_eq!(kv.get("user").await.unwrap().unwrap().mod_revision, revision);
+
+        for schema in [Schema::exact(), Schema::strict(), Schema::lenient()] {
+            kv.put_typed("user", &old).await.unwrap();
+            kv.update("user", schema.removed(&["Without.password"]), |_: &mut Option<Without>| {})
+                .await
+                .unwrap();
+            let stored = kv.get("user").await.unwrap().unwrap().value;
+            assert_eq!(stored, quorate_kv::encode(&Without { logins: 0 }).unwrap());
+        }
     })
     .await;
 }

@@ -154,10 +154,11 @@ impl Kv {
         Ok((page.entries.pop(), page.current))
     }
 
-    /// Reads a typed value, and [applies `schema`](Entry::decode_checked) to stored fields that `T` lacks.
+    /// Reads and [decodes](Entry::decode) a typed value. It ignores the stored fields that `T` lacks, such as those of a newer release.
+    ///
+    /// To change a value, use [`update`](Self::update), which keeps those fields.
     ///
     /// ```
-    /// use quorate_kv::raft::state_machine::Schema;
     /// use quorate_kv::{Error, Kv};
     ///
     /// #[derive(serde::Serialize, serde::Deserialize)]
@@ -166,23 +167,23 @@ impl Kv {
     /// }
     ///
     /// async fn load(kv: &Kv) -> Result<Option<User>, Error> {
-    ///     // Fails if the stored value has a field that `User` lacks.
-    ///     kv.get_checked("users/7", Schema::exact()).await
+    ///     kv.get_typed("users/7").await
     /// }
     /// ```
+    pub async fn get_typed<T: DeserializeOwned>(&self, key: impl AsRef<[u8]>) -> Result<Option<T>, Error> {
+        self.get(key).await?.map(|entry| entry.decode()).transpose()
+    }
+
+    /// Like [`get_typed`](Self::get_typed), but [applies `schema`](Entry::decode_checked) to stored fields that `T` lacks.
+    ///
+    /// Under [`Schema::exact`], it fails for a value to which a newer release has added a field. Use it only where the program must see
+    /// the whole value, as when it copies that value to another key.
     pub async fn get_checked<T: Serialize + DeserializeOwned>(
         &self,
         key: impl AsRef<[u8]>,
         schema: Schema,
     ) -> Result<Option<T>, Error> {
         self.get(key).await?.map(|entry| entry.decode_checked(schema)).transpose()
-    }
-
-    /// Reads and [decodes](Entry::decode) a typed value. Unlike [`get_checked`](Self::get_checked), it cannot refuse to drop a field.
-    ///
-    /// To change a value, use [`update`](Self::update).
-    pub async fn get_typed<T: DeserializeOwned>(&self, key: impl AsRef<[u8]>) -> Result<Option<T>, Error> {
-        self.get(key).await?.map(|entry| entry.decode()).transpose()
     }
 
     /// Puts a value, and returns the new revision. It takes the key off any lease.

@@ -2,16 +2,20 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
+use quorate_core::schema::Dropped;
 use quorate_core::{Backoff, Jitter, Rng, Schema};
 use quorate_raft::client::Consistency;
-use quorate_transport::SelfDescribing;
+use quorate_transport::{Codec, SelfDescribing};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep};
 
+use crate::types::entry::decodable;
 use crate::types::txn::TxnResult;
 use crate::{Condition, Entry, Error, Kv, Op, Txn};
 
+const CODEC: SelfDescribing = SelfDescribing::new();
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 /// How long an update keeps trying while other writers come first.
@@ -22,7 +26,7 @@ impl Kv {
     ///
     /// `change` gets the current value, or `None` if the key does not exist. Set it to `None` to delete the key. If another writer
     /// changes the key meanwhile, `change` runs again on the new value, so it should have no other effect. A value that `change`
-    /// leaves as it was is not written. The key keeps its lease.
+    /// leaves as it was is not written, unless it has a field that `schema` declares as removed. The key keeps its lease.
     ///
     /// ```
     /// use quorate_kv::raft::state_machine::Schema;
@@ -43,14 +47,26 @@ impl Kv {
     /// }
     /// ```
     ///
+    /// # Fields that `T` lacks
+    ///
+    /// Under [`Schema::exact`], the stored fields that `T` does not read are written back with the changed value. So an older release can
+    /// change a value to which a newer one has added a field.
+    ///
+    /// - A field stays at its place: in the struct under the same field, map key and variant. It also stays if you replace that struct.
+    /// - An item of a list or set keeps its fields if that item is unchanged.
+    /// - If `change` deletes a struct and adds none, the struct's fields are deleted too.
+    /// - Otherwise the field has no place, and the call fails. Examples are a changed item of a list, and a change to another variant.
+    ///
+    /// The other schemas keep no such field. They are applied as in [`Entry::decode_checked`].
+    ///
     /// # Cancel safety
     ///
     /// If the future is dropped, the change may still be applied, once.
     ///
     /// # Errors
     ///
-    /// - [`Error::Codec`] if the stored value does not fit `T`. Under [`Schema::exact`], that includes a value with a field that `T`
-    ///   lacks, so an older program cannot erase what a newer one has stored.
+    /// - [`Error::Codec`] if the stored value does not fit `T`. Under [`Schema::exact`], also if the write would lose a stored field: one that
+    ///   has no place, or one that `T` reads and does not write because of `skip_serializing`. Nothing is written then.
     /// - [`Error::Conflict`] if other writers kept coming first for 15 s.
     /// - Otherwise as for [`txn`](Self::txn). After an unknown outcome, the change may have been applied.
     #[doc(alias("read-modify-write", "compare_and_swap", "modify"))]
@@ -107,20 +123,48 @@ fn prepare<T: Serialize + DeserializeOwned, R>(
     schema: Schema,
     change: impl FnOnce(&mut Option<T>) -> R,
 ) -> Result<(Option<Txn>, R), Error> {
-    let decode = || entry.map(|entry| entry.decode_checked::<T>(schema)).transpose();
-    let mut value = decode()?;
+    let mut dropped = Dropped::new(schema);
+    let mut value = match entry {
+        // `replacement` keeps the fields that `T` lacks.
+        Some(entry) if schema.is_exact() => Some(entry.decode_with(|bytes| CODEC.decode(bytes))?),
+        Some(entry) => Some(entry.decode_noting(&mut dropped)?),
+        None => None,
+    };
     let result = change(&mut value);
-    if SelfDescribing::new().equal(&value, &decode()?) == Ok(true) {
-        return Ok((None, result));
-    }
+    let encoded = match (entry, &value) {
+        (None, None) => return Ok((None, result)),
+        (Some(_), None) => None,
+        (None, Some(value)) => Some(crate::encode(value)?),
+        (Some(entry), Some(value)) => match replacement(entry, value, &dropped)? {
+            None => return Ok((None, result)),
+            encoded => encoded,
+        },
+    };
     let condition = match entry {
         Some(entry) => Condition::unchanged(entry),
         None => Condition::absent(key),
     };
-    let write = match (value, entry.and_then(|entry| entry.lease)) {
-        (Some(value), Some(lease)) => Op::put_with_lease(key, crate::encode(&value)?, lease),
-        (Some(value), None) => Op::put(key, crate::encode(&value)?),
+    let write = match (encoded, entry.and_then(|entry| entry.lease)) {
+        (Some(encoded), Some(lease)) => Op::put_with_lease(key, encoded, lease),
+        (Some(encoded), None) => Op::put(key, encoded),
         (None, _) => Op::delete(crate::Keys::one(key)),
     };
     Ok((Some(Txn::new().when(condition).then(write)), result))
+}
+
+/// The bytes that store a changed value, or `None` if the entry needs no write.
+fn replacement<T: Serialize + DeserializeOwned>(
+    entry: &Entry,
+    value: &T,
+    dropped: &Dropped,
+) -> Result<Option<Bytes>, Error> {
+    if dropped.schema.is_exact() {
+        let encoded = entry.decode_with(|stored| CODEC.rewrite(stored, value, dropped.schema))?;
+        return encoded.map(decodable::<T>).transpose();
+    }
+    let before: T = entry.decode_with(|bytes| CODEC.decode(bytes))?;
+    if !dropped.has_removed_data && CODEC.equal(value, &before) == Ok(true) {
+        return Ok(None);
+    }
+    crate::encode(value).map(Some)
 }

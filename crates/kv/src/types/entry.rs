@@ -35,19 +35,18 @@ pub struct Entry {
 wire_struct!(Entry { key, value, create_revision, mod_revision, version, lease });
 
 impl Entry {
-    /// Decodes a value from [`Kv::put_typed`](crate::Kv::put_typed) or [`encode`], and applies `schema` to stored fields that `T`
-    /// lacks. Writing the value back would lose them. The type is `quorate_kv::raft::state_machine::Schema`.
+    /// Like [`decode`](Self::decode), but applies `schema` to stored fields that `T` lacks. Use it with [`Schema::exact`] for a value that
+    /// you write back in a [transaction](crate::Txn), which would lose those fields.
     ///
     /// # Errors
     ///
     /// [`Error::Codec`] if it is not such a value, does not fit the type, or has a field that the schema does not let go.
     pub fn decode_checked<T: Serialize + DeserializeOwned>(&self, schema: Schema) -> Result<T, Error> {
-        self.decode_with(|value| SelfDescribing::new().decode_checked(value, schema))
+        self.decode_noting(&mut Dropped::new(schema))
     }
 
-    /// Like [`decode_checked`](Self::decode_checked) with a lenient schema, for a type that cannot be encoded. So it does not
-    /// notice the fields that are dropped inside `flatten`, `tag` and `untagged`. Use `decode_checked` with [`Schema::exact`] for a
-    /// value that is written back.
+    /// Decodes a value from [`Kv::put_typed`](crate::Kv::put_typed) or [`encode`]. It ignores the stored fields that `T` lacks, so it reads
+    /// a value to which a newer release has added a field. It warns once of such a field with data, except inside `flatten`, `tag` and `untagged`.
     ///
     /// # Errors
     ///
@@ -60,7 +59,21 @@ impl Entry {
         })
     }
 
-    fn decode_with<T>(&self, decode: impl FnOnce(&[u8]) -> Result<T, CodecError>) -> Result<T, Error> {
+    /// Like [`decode_checked`](Self::decode_checked), and leaves its findings in `dropped`.
+    pub(crate) fn decode_noting<T: Serialize + DeserializeOwned>(
+        &self,
+        dropped: &mut Dropped,
+    ) -> Result<T, Error> {
+        self.decode_with(|value| {
+            let value = SelfDescribing::new().decode_noting(value, dropped)?;
+            dropped.enforce::<T>().map(|()| value).map_err(CodecError::Decode)
+        })
+    }
+
+    pub(crate) fn decode_with<T>(
+        &self,
+        decode: impl FnOnce(&[u8]) -> Result<T, CodecError>,
+    ) -> Result<T, Error> {
         let key = self.key.escape_ascii();
         if !SelfDescribing::has_prefix(&self.value) {
             return Err(Error::Codec(format!("the value of \"{key}\" is raw bytes, not a typed value")));
@@ -93,9 +106,17 @@ pub struct Change {
 ///
 /// [`Error::Codec`] if the value does not encode, or does not decode from its own encoding.
 pub fn encode<T: Serialize + DeserializeOwned>(value: &T) -> Result<Bytes, Error> {
-    let codec = SelfDescribing::new();
-    let checked = codec.encode(value).and_then(|bytes| codec.decode::<T>(&bytes).map(|_| bytes));
-    checked.map_err(|error| Error::Codec(format!("the value cannot be stored: {}", cause(error))))
+    decodable::<T>(SelfDescribing::new().encode(value).map_err(unstorable)?)
+}
+
+/// Refuses bytes that could be stored but never read.
+pub(crate) fn decodable<T: DeserializeOwned>(bytes: Bytes) -> Result<Bytes, Error> {
+    SelfDescribing::new().decode::<T>(&bytes).map_err(unstorable)?;
+    Ok(bytes)
+}
+
+fn unstorable(error: CodecError) -> Error {
+    Error::Codec(format!("the value cannot be stored: {}", cause(error)))
 }
 
 /// An error without the codec's advice, which is meant for messages.
