@@ -4,6 +4,7 @@
 //! it, and is dropped if other values in its place change nothing.
 
 mod encode;
+mod owners;
 
 use std::collections::{BTreeSet, HashSet, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -18,6 +19,8 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 pub use self::encode::encode_json;
+use self::encode::owners_of;
+use self::owners::Owners;
 
 /// Adds the fields that `T` drops to `dropped`.
 pub fn decode_json<T: Serialize + DeserializeOwned>(
@@ -46,7 +49,8 @@ fn note_dropped<T: Serialize + DeserializeOwned>(value: &T, json: &[u8], dropped
         matches!(again, Ok(Ok(again)) if structure(&again) == structure(&encoded))
     };
     if let (Ok(stored), Ok(kept)) = (serde_json::from_slice(json), serde_json::from_slice(&encoded)) {
-        compare(&stored, &kept, &is_equivalent, dropped);
+        let owners = if dropped.schema.names_structs() { owners_of(value) } else { None };
+        compare(&stored, &kept, owners.unwrap_or_default(), &is_equivalent, dropped);
     }
 }
 
@@ -54,6 +58,8 @@ struct Suspect<'a> {
     /// A JSON pointer.
     path: String,
     name: &'a str,
+    /// The name of its struct, if a removal may need that.
+    owner: Option<&'static str>,
     value: &'a Value,
     /// A hash of the names in its object, before and after. One test serves for all objects that change alike.
     shapes: u64,
@@ -63,7 +69,13 @@ struct Suspect<'a> {
     is_written: bool,
 }
 
-fn compare(stored: &Value, kept: &Value, is_equivalent: &dyn Fn(&Value) -> bool, dropped: &mut Dropped) {
+fn compare(
+    stored: &Value,
+    kept: &Value,
+    owners: Owners,
+    is_equivalent: &dyn Fn(&Value) -> bool,
+    dropped: &mut Dropped,
+) {
     let are_ignored = |suspects: &[Suspect<'_>]| {
         let mut spoiled = stored.clone();
         [json!(true), json!({ "": [[]] })].iter().all(|shape| {
@@ -73,11 +85,14 @@ fn compare(stored: &Value, kept: &Value, is_equivalent: &dyn Fn(&Value) -> bool,
             is_equivalent(&spoiled)
         })
     };
-    let mut search = Search { suspects: VecDeque::new(), schema: dropped.schema };
+    let mut search = Search { suspects: VecDeque::new(), schema: dropped.schema, owners };
     search.find(stored, kept, &mut String::new());
     let all = search.suspects.make_contiguous();
-    if all.iter().all(|it| dropped.is_declared(it.name)) || are_ignored(all) || !is_equivalent(stored) {
-        return all.iter().filter(|it| !it.is_written).for_each(|it| _ = dropped.note(it.name));
+    if all.iter().all(|it| dropped.schema.declares(it.owner, it.name))
+        || are_ignored(all)
+        || !is_equivalent(stored)
+    {
+        return all.iter().filter(|it| !it.is_written).for_each(|it| _ = dropped.note_in(it.owner, it.name));
     }
     let mut read = BTreeSet::new();
     let mut ignored = BTreeSet::new();
@@ -89,7 +104,7 @@ fn compare(stored: &Value, kept: &Value, is_equivalent: &dyn Fn(&Value) -> bool,
         {
             ignored.insert(place);
             if !suspect.is_written {
-                dropped.note(suspect.name);
+                dropped.note_in(suspect.owner, suspect.name);
             }
         } else {
             read.insert(place);
@@ -101,6 +116,7 @@ fn compare(stored: &Value, kept: &Value, is_equivalent: &dyn Fn(&Value) -> bool,
 struct Search<'a> {
     suspects: VecDeque<Suspect<'a>>,
     schema: Schema,
+    owners: Owners,
 }
 
 impl<'a> Search<'a> {
@@ -124,7 +140,8 @@ impl<'a> Search<'a> {
         }
         // An empty field matters if it may have become one whose default is not empty.
         let gains = Vec::from_iter(lacking(kept, stored).map(|(_, value)| value));
-        let losses = lacking(stored, kept).filter(|(name, _)| !Dropped::new(self.schema).is_declared(name));
+        let owner = self.owners.name_of(kept);
+        let losses = lacking(stored, kept).filter(|(name, _)| !self.schema.declares(owner, name));
         let has_new_default = gains.len() > losses.count();
         let mut shapes = DefaultHasher::new();
         for object in [stored, kept].into_iter().filter_map(Value::as_object) {
@@ -150,6 +167,7 @@ impl<'a> Search<'a> {
                 self.suspects.push_back(Suspect {
                     path: path.clone(),
                     name,
+                    owner,
                     value,
                     shapes,
                     heir,

@@ -149,3 +149,21 @@ fn an_exact_schema_does_not_look_at_a_fields_value() {
         );
     }
 }
+
+#[test]
+fn a_removal_applies_only_in_the_struct_that_it_names() {
+    #[derive(serde::Serialize, serde::Deserialize)]
+    struct User {
+        name: u8,
+    }
+    #[derive(serde::Serialize, serde::Deserialize)]
+    struct Sale {
+        user: User,
+        comment: Option<u8>,
+    }
+    let decode =
+        |json: &'static str| Sale::decode_checked(&json.into(), Schema::exact().removed(&["User.note"]));
+    assert_eq!(decode(r#"{"user":{"name":1,"note":2}}"#).unwrap().user.name, 1);
+    let error = decode(r#"{"user":{"name":1,"note":2},"note":3}"#).map(drop).unwrap_err();
+    assert!(error.to_string().contains("`note`"), "{error}");
+}

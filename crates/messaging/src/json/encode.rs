@@ -5,6 +5,7 @@ use serde::ser::{self, Error as _, Serialize, Serializer};
 use serde_json::{Error, Result};
 
 use super::Expected;
+use super::owners::Owners;
 
 /// Refuses a value that does not decode from its JSON, or whose `null` decodes as another value.
 pub fn encode_json<T: Serialize + DeserializeOwned>(value: &T) -> Result<String> {
@@ -27,6 +28,15 @@ struct Census {
     nans: usize,
     /// Positive, then negative.
     infinities: [usize; 2],
+    /// The structs, if they are wanted too.
+    owners: Option<Owners>,
+}
+
+/// The structs in a value.
+pub(super) fn owners_of(value: &impl Serialize) -> Option<Owners> {
+    let mut census = Census { owners: Some(Owners::default()), ..Census::default() };
+    value.serialize(&mut census).ok()?;
+    census.owners
 }
 
 impl Census {
@@ -82,8 +92,23 @@ impl Serializer for &mut Census {
         serialize_tuple_struct(&'static str, usize) -> Self;
         serialize_tuple_variant(&'static str, u32, &'static str, usize) -> Self;
         serialize_map(Option<usize>) -> Self;
-        serialize_struct(&'static str, usize) -> Self;
-        serialize_struct_variant(&'static str, u32, &'static str, usize) -> Self;
+    }
+
+    fn serialize_struct(self, name: &'static str, _: usize) -> Result<Self> {
+        if let Some(owners) = &mut self.owners {
+            owners.open(name);
+        }
+        Ok(self)
+    }
+
+    fn serialize_struct_variant(
+        self,
+        name: &'static str,
+        _: u32,
+        _: &'static str,
+        len: usize,
+    ) -> Result<Self> {
+        self.serialize_struct(name, len)
     }
 
     fn serialize_f32(self, number: f32) -> Result<()> {
@@ -118,12 +143,12 @@ impl Serializer for &mut Census {
 
 /// Implements the traits for compound values, which visit each part.
 macro_rules! visit {
-    ($($compound:ident { $($method:ident($($name:ty)?)),+ })*) => {$(
+    ($($compound:ident { $($method:ident),+ })*) => {$(
         impl ser::$compound for &mut Census {
             type Ok = ();
             type Error = Error;
 
-            $(fn $method<T: Serialize + ?Sized>(&mut self, $(_: $name,)? value: &T) -> Result<()> {
+            $(fn $method<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<()> {
                 value.serialize(&mut **self)
             })+
 
@@ -135,11 +160,35 @@ macro_rules! visit {
 }
 
 visit! {
-    SerializeSeq { serialize_element() }
-    SerializeTuple { serialize_element() }
-    SerializeTupleStruct { serialize_field() }
-    SerializeTupleVariant { serialize_field() }
-    SerializeMap { serialize_key(), serialize_value() }
-    SerializeStruct { serialize_field(&'static str) }
-    SerializeStructVariant { serialize_field(&'static str) }
+    SerializeSeq { serialize_element }
+    SerializeTuple { serialize_element }
+    SerializeTupleStruct { serialize_field }
+    SerializeTupleVariant { serialize_field }
+    SerializeMap { serialize_key, serialize_value }
 }
+
+/// Like `visit`, for the values with named fields.
+macro_rules! visit_named {
+    ($($compound:ident)*) => {$(
+        impl ser::$compound for &mut Census {
+            type Ok = ();
+            type Error = Error;
+
+            fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Result<()> {
+                if let Some(owners) = &mut self.owners {
+                    owners.add_field(name);
+                }
+                value.serialize(&mut **self)
+            }
+
+            fn end(self) -> Result<()> {
+                if let Some(owners) = &mut self.owners {
+                    owners.close();
+                }
+                Ok(())
+            }
+        }
+    )*};
+}
+
+visit_named!(SerializeStruct SerializeStructVariant);
