@@ -18,6 +18,7 @@ pub(crate) mod io;
 pub(crate) mod keyspace;
 pub(crate) mod layout;
 pub mod level;
+pub(crate) mod merging;
 pub(crate) mod message;
 pub(crate) mod operation;
 #[cfg(feature = "procedures")]

@@ -258,7 +258,7 @@ pub enum Event {
         /// The key.
         key: Key,
     },
-    /// The keyspace's [`MergeFn`](quorate_storage::MergeFn) panicked, or a value does not fit its type. The key's values remain siblings.
+    /// The keyspace's [`MergeFn`](quorate_storage::MergeFn) panicked, or a value does not fit its type. That value remains a sibling.
     Unmerged {
         /// The key.
         key: Key,

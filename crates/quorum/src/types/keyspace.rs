@@ -82,18 +82,11 @@ pub(crate) fn unmerged() -> Bytes {
     Bytes::from_static(&UNMERGED)
 }
 
-/// Merges all values into one; `None` if the function panics or declines.
-pub(crate) fn merge_all<'a>(
-    merge: MergeFn,
-    first: &Bytes,
-    others: impl IntoIterator<Item = &'a Bytes>,
-) -> Option<Bytes> {
-    let mut others = others.into_iter();
-    others.try_fold(first.clone(), |merged, other| {
-        // The function gets only shared slices, so a panic leaves no partial update.
-        let result = catch_unwind(AssertUnwindSafe(|| merge(&merged, other))).ok()?;
-        (result.as_ptr() != UNMERGED.as_ptr()).then_some(result)
-    })
+/// Merges two values; `None` if the function panics or declines.
+pub(crate) fn try_merge(merge: MergeFn, first: &[u8], second: &[u8]) -> Option<Bytes> {
+    // The function gets only shared slices, so a panic leaves no partial update.
+    let result = catch_unwind(AssertUnwindSafe(|| merge(first, second))).ok()?;
+    (result.as_ptr() != UNMERGED.as_ptr()).then_some(result)
 }
 
 /// A keyspace's consistency mode and optional merge function.

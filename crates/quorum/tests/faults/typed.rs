@@ -267,4 +267,10 @@ async fn a_typed_merge_keeps_siblings_whose_fields_it_would_lose() {
     let flagged = carts.clone().typed().schema(quorate_quorum::Schema::exact());
     flagged.put("key", &Flagged { level: 1, enabled: false }, &Context::default()).await.unwrap();
     assert_eq!(carts.get("key").await.unwrap().values.len(), 2);
+
+    // The value that does not fit holds up no other.
+    for level in 0..100 {
+        peaks.put("key", &Peak { level }, &Context::default()).await.unwrap();
+    }
+    assert_eq!(peaks.get("key").await.unwrap().0, [Peak { level: 1 }, Peak { level: 99 }]);
 }

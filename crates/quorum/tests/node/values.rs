@@ -89,6 +89,29 @@ fn values_that_can_not_be_merged_are_siblings_until_they_are_replaced() {
 }
 
 #[test]
+fn concurrent_values_merge_beside_one_that_cannot() {
+    for seed in SansIoCluster::seeds(3) {
+        let mut cluster = SansIoCluster::new(3, seed, plain);
+        let key = key(MERGED, "words");
+        let garbage = Bytes::from_static(&[0xff]);
+        let bad =
+            Action::Put { level: Level::ALL, value: Some(garbage.clone()), context: Context::default() };
+        cluster.call(1, &key, bad).expect("it is alone");
+        // These are more writes than a key may have siblings.
+        for _ in 0..24 {
+            let write = |node| cluster.submit(node, &key, put(&format!("w{node}"), Level::QUORUM), None);
+            let ids: Vec<u64> = (1..=3).map(write).collect();
+            for id in ids {
+                cluster.wait(id).expect("it is merged");
+            }
+        }
+        let mut found = values(cluster.call(2, &key, read(Level::ALL))).0;
+        found.sort();
+        assert_eq!(found, [bytes("w1 w2 w3"), garbage], "seed {seed}");
+    }
+}
+
+#[test]
 fn a_deletion_leaves_nothing_to_read() {
     let mut cluster = SansIoCluster::new(3, 3, plain);
     for keyspace in [CAUSAL, LATEST] {

@@ -18,8 +18,9 @@ use crate::replication::context::Ctx;
 use crate::types::config::AskFirst;
 use crate::types::error::Error;
 use crate::types::io::Event;
-use crate::types::keyspace::{Manner, merge_all};
+use crate::types::keyspace::Manner;
 use crate::types::level::Level;
+use crate::types::merging::merge_values;
 use crate::types::message::{Answer, Ask, Reply};
 use crate::types::operation::{Action, Context, Done, Seen};
 use crate::types::record::{Record, Takeover, digest};
@@ -244,10 +245,10 @@ impl Coordinator {
         }
         let mut values = if is_hidden(cx, merged) { Vec::new() } else { merged.values() };
         let merge = cx.config.keyspaces.get(&pending.key.keyspace).and_then(|keyspace| keyspace.merge);
-        if let (Some(merge), [first, others @ ..]) = (merge, &values[..]) {
-            match merge_all(merge, first, others) {
-                Some(merged) => values = vec![merged],
-                None => cx.event(Event::Unmerged { key: pending.key.clone() }),
+        if let Some(merge) = merge {
+            values = merge_values(merge, values);
+            if values.len() > 1 {
+                cx.event(Event::Unmerged { key: pending.key.clone() });
             }
         }
         let seen = merged.seen();

@@ -16,7 +16,8 @@ use crate::types::config::unions;
 use crate::types::crdt::Update;
 use crate::types::error::Refusal;
 use crate::types::io::Event;
-use crate::types::keyspace::{Manner, merge_all};
+use crate::types::keyspace::Manner;
+use crate::types::merging::{absorb, is_crowded};
 use crate::types::message::{Answer, Ask, CallId};
 use crate::types::record::{
     Acceptor, Latest, Proposal, Record, Sibling, Tagged, Takeover, digest, read_proposal, visible_siblings,
@@ -282,32 +283,34 @@ impl Replica {
         }
         let merge = cx.config.keyspaces.get(&key.keyspace).and_then(|keyspace| keyspace.merge);
         let mut context = context.clone();
-        if let (Some(merge), Some(value)) = (merge, &sibling.value) {
+        let mut declined = Vec::new();
+        if let (Some(merge), Some(_)) = (merge, &sibling.value) {
             // Merging the unseen siblings into the write loses nothing, and leaves at most one sibling per concurrently
             // writing replica.
             let visible = visible_siblings(&set);
             let unseen = set.iter().filter(|(dot, _)| !context.contains(*dot)).map(|(_, other)| other);
             let unseen = unseen.filter(|other| visible.iter().any(|shown| std::ptr::eq(*shown, *other)));
             let unseen: Vec<&Sibling> = unseen.collect();
-            match merge_all(merge, value, unseen.iter().filter_map(|other| other.value.as_ref())) {
-                Some(joined) => {
-                    sibling.value = Some(joined);
-                    for other in &unseen {
-                        sibling.dependencies.merge(&other.dependencies);
-                    }
-                    context.merge(set.context()).map_err(|_| Refusal::TooLarge)?;
-                }
-                None => cx.event(Event::Unmerged { key: key.clone() }),
+            let absorbed = absorb(merge, &sibling, &unseen);
+            if !absorbed.declined.is_empty() {
+                cx.event(Event::Unmerged { key: key.clone() });
+            }
+            if absorbed.declined.is_empty() || is_crowded(&cx.config, &sibling, &unseen) {
+                context.merge(set.context()).map_err(|_| Refusal::TooLarge)?;
+                sibling = absorbed.write;
+                declined = absorbed.declined;
             }
         }
         // The context covers versions from other replicas, and the local ones that the write replaces.
         let read = Sibling { replaced: std::mem::take(&mut sibling.replaced), ..Sibling::default() };
         let replaced = set.iter().filter(|(dot, _)| context.contains(*dot)).map(|(_, other)| other);
         sibling.replaced = write_ids(&replaced.chain([&read]).collect::<Vec<_>>());
-        set.put(&context, actor, sibling).map_err(|error| match error {
-            ClockError::ActorReused { .. } => Refusal::Context,
-            _ => Refusal::TooLarge,
-        })?;
+        for sibling in declined.into_iter().chain([sibling]) {
+            set.put(&context, actor, sibling).map_err(|error| match error {
+                ClockError::ActorReused { .. } => Refusal::Context,
+                _ => Refusal::TooLarge,
+            })?;
+        }
         if set.len() > cx.config.siblings_max {
             return Err(Refusal::TooLarge);
         }

@@ -32,8 +32,8 @@ use crate::types::keyspace::{Keyspace, unmerged};
 /// ```
 #[doc(alias("CRDT", "typed merge"))]
 pub trait Merge: Serialize + DeserializeOwned {
-    /// The fields that a merge may drop. By default it drops none: a node whose type lacks a stored field leaves the values as
-    /// siblings, and emits [`Event::Unmerged`](crate::status::Event::Unmerged).
+    /// The fields that a merge may drop. By default it drops none: a node whose type lacks a stored field keeps that value as a
+    /// sibling, merges the others, and emits [`Event::Unmerged`](crate::status::Event::Unmerged).
     const SCHEMA: Schema = Schema::exact();
 
     /// Combines two concurrent values. It must be commutative, associative and idempotent, or replicas may not converge.
@@ -62,9 +62,15 @@ impl Keyspace {
 static TYPED_MERGES: Mutex<BTreeSet<usize>> = Mutex::new(BTreeSet::new());
 
 fn merge<T: Merge>(first: &[u8], second: &[u8]) -> Bytes {
-    let (Ok(mut merged), Ok(other)) = (decode::<T>(first, T::SCHEMA), decode::<T>(second, T::SCHEMA)) else {
-        return unmerged();
-    };
+    let Some(mut merged) = read::<T>(first) else { return unmerged() };
+    let Some(other) = read::<T>(second) else { return unmerged() };
     merged.merge(other);
     CODEC.encode(&merged).unwrap_or_else(|_| unmerged())
+}
+
+/// `None` if the value does not fit `T`, or if writing it again would lose a field.
+fn read<T: Merge>(bytes: &[u8]) -> Option<T> {
+    let value = decode(bytes, T::SCHEMA).ok()?;
+    let is_whole = !T::SCHEMA.is_exact() || CODEC.check_written::<T>(bytes, T::SCHEMA).is_ok();
+    is_whole.then_some(value)
 }
