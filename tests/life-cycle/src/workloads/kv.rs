@@ -8,30 +8,31 @@ use quorate::cluster::Client;
 use quorate::core::Schema;
 use quorate::kv::{Kv, Revision, Watch};
 use quorate::raft::client::Consistency;
+use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 use crate::Result;
-use crate::workload::{Access, Answer, Failure, Node, Service, Target, Workload, Writes, number};
+use crate::workload::{Access, Answer, Failure, Node, Release, Service, Target, Workload, Writes, number};
 
 pub(super) struct Store;
 
 #[async_trait]
 impl Service for Store {
     async fn start(&self, node: &Node<'_>) -> Result<Vec<Access>> {
-        Ok(accesses(&node.kv))
+        Ok(accesses(&node.kv, node.release))
     }
 
     fn connect(&self, client: &Client) -> Result<Vec<Access>> {
-        Ok(accesses(&client.kv("kv")?))
+        Ok(accesses(&client.kv("kv")?, Release::Old))
     }
 }
 
-fn accesses(kv: &Kv) -> Vec<Access> {
+fn accesses(kv: &Kv, release: Release) -> Vec<Access> {
     let watched = Watched { puts: Puts { kv: kv.clone(), prefix: "watch" }, watches: Mutex::default() };
     vec![
         Access::new(PUT, Puts { kv: kv.clone(), prefix: "put" }),
-        Access::new(UPDATE, Updates(kv.clone())),
+        Access::new(UPDATE, Updates { kv: kv.clone(), release }),
         Access::new(WATCH, watched),
     ]
 }
@@ -69,18 +70,53 @@ impl Target for Puts {
 }
 
 /// Each update lengthens a text, so it needs more room in the store.
-struct Updates(Kv);
+struct Updates {
+    kv: Kv,
+    release: Release,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct OldValue {
+    text: String,
+}
+
+/// The old release must read this value, and must keep its new field.
+#[derive(Default, Serialize, Deserialize)]
+struct NewValue {
+    text: String,
+    /// How often the text has [`NEW_MARK`].
+    new_writes: Option<usize>,
+}
 
 #[async_trait]
 impl Target for Updates {
     async fn write(&self, key: &str, _: u64) -> Answer<()> {
-        let append = |text: &mut Option<String>| text.get_or_insert_default().push('.');
-        Ok(self.0.update(format!("update/{key}"), Schema::exact(), append).await?)
+        let key = format!("update/{key}");
+        if self.release == Release::Old {
+            let append = |value: &mut Option<OldValue>| value.get_or_insert_default().text.push('.');
+            return Ok(self.kv.update(key, Schema::exact(), append).await?);
+        }
+        let append = |value: &mut Option<NewValue>| {
+            let value = value.get_or_insert_default();
+            value.text.push(NEW_MARK);
+            *value.new_writes.get_or_insert_default() += 1;
+        };
+        Ok(self.kv.update(key, Schema::exact(), append).await?)
     }
 
     async fn read(&self, key: &str) -> Answer<u64> {
-        let text = self.0.get_checked::<String>(format!("update/{key}"), Schema::exact()).await?;
-        Ok(text.map_or(0, |text| text.len() as u64))
+        let Some(entry) = self.kv.get(format!("update/{key}")).await? else { return Ok(0) };
+        // Each release checks the new field, so that a loss also shows after a rollback.
+        let new = entry.decode::<NewValue>()?;
+        let marks = new.text.matches(NEW_MARK).count();
+        if new.new_writes.unwrap_or(0) != marks {
+            let counted = new.new_writes;
+            return Err(Failure::WrongAnswer(format!(
+                "the new field is {counted:?} after {marks} new writes"
+            )));
+        }
+        let text = if self.release == Release::Old { entry.decode::<OldValue>()?.text } else { new.text };
+        Ok(text.len() as u64)
     }
 }
 
@@ -145,4 +181,6 @@ impl Target for Watched {
 const PUT: Workload = Workload { name: "kv/put", writes: Writes::Overwrite, is_linearizable: true };
 const UPDATE: Workload = Workload { name: "kv/update", writes: Writes::Increment, is_linearizable: true };
 const WATCH: Workload = Workload { name: "kv/watch", writes: Writes::Overwrite, is_linearizable: true };
+/// What an update of the new release appends.
+const NEW_MARK: char = '+';
 const WATCH_DELAY_MAX: Duration = Duration::from_secs(10);
