@@ -5,3 +5,4 @@ mod ids;
 mod pictures;
 mod raft_simulation;
 mod seeded;
+mod type_pairs;
