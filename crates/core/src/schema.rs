@@ -32,6 +32,8 @@ pub use self::vocabulary::{Misfit, Shape, ShapeKind, Vocabulary};
 ///
 /// # The rule of an exact schema
 ///
+/// The guide's page "Changing your types" applies the rule to each kind of change.
+///
 /// 1. Values are stored with the names of their fields and variants, so you may add and reorder both.
 /// 2. A program refuses a stored value with a field or variant that its type lacks, whatever that field holds. The key-value store's
 ///    `update` keeps such a field instead.

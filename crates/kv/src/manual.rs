@@ -8,5 +8,7 @@ pub mod design {}
 #[doc = include_str!("../docs/operations.md")]
 pub mod operations {}
 
+/// [`docs/guide/changing-types.md`]: crate::Kv::update
+///
 #[doc = include_str!("../docs/semantics.md")]
 pub mod semantics {}

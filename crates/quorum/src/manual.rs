@@ -17,6 +17,7 @@ pub mod consistency {}
 #[doc = include_str!("../docs/design.md")]
 pub mod design {}
 
+/// [`docs/guide/changing-types.md`]: crate::manual::operations
 /// [metadata]: crate::manual::data_types#metadata
 /// [runbook]: crate::manual::operations
 ///

@@ -1,5 +1,6 @@
 //! Guides to reads, sessions, locks, large state and operations, and the design.
 
+/// [`docs/guide/changing-types.md`]: crate::manual::changing_the_state_machine
 /// [replace a disk]: crate::manual::operations#replace-a-disk
 /// [repair]: crate::manual::repair
 /// [recover]: crate::manual::operations#recover-from-the-loss-of-a-majority
@@ -12,8 +13,8 @@ pub mod changing_the_state_machine {}
 #[doc = include_str!("../docs/change-feed.md")]
 pub mod change_feed {}
 
+/// [`docs/guide/changing-types.md`]: crate::manual::changing_the_state_machine
 /// [change feed]: crate::manual::change_feed
-/// [changing the state machine]: crate::manual::changing_the_state_machine
 /// [locks]: crate::manual::locks
 /// [reads]: crate::manual::reads
 ///

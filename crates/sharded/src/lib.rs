@@ -27,6 +27,7 @@ pub mod manual {
     #[doc = include_str!("../docs/design.md")]
     pub mod design {}
 
+    /// [`docs/guide/changing-types.md`]: quorate_raft::manual::changing_the_state_machine
     /// [backups and recovery]: crate::manual::recovery
     /// [runbook]: crate::manual::operations
     ///
