@@ -214,6 +214,17 @@ impl Load {
         }
     }
 
+    /// Checks that a canary's changed calls have the old release's results, or are refused.
+    pub async fn check_canary(&self, canary: &Entrance) {
+        for access in &canary.accesses {
+            if let Err(failure) = access.target.try_changed_calls().await {
+                let has_failed = matches!(failure, Failure::Call { .. });
+                let property = if has_failed { Property::Undisturbed } else { Property::Consistent };
+                self.report(access.workload.name, property, format!("{}: {failure}", canary.name));
+            }
+        }
+    }
+
     /// Waits until each workload has had further writes acknowledged, and then reads each key through each entrance.
     pub async fn check_all(&self) {
         let before = self.lock().acknowledged.clone();

@@ -90,6 +90,11 @@ pub(crate) trait Target: Send + Sync {
     async fn read_locally(&self, _key: &str) -> Option<Answer<u64>> {
         None
     }
+
+    /// On a canary whose peers all run the old release: makes the calls that this release has changed, and checks their results.
+    async fn try_changed_calls(&self) -> Answer<()> {
+        Ok(())
+    }
 }
 
 pub(crate) type Answer<T> = std::result::Result<T, Failure>;

@@ -2,6 +2,7 @@
 
 mod added;
 mod calls;
+mod commands;
 mod discovery;
 mod jobs;
 mod kv;

@@ -195,6 +195,11 @@ impl World {
         self.load.drain(&self.cluster.app(node).entrance).await;
     }
 
+    /// Makes the calls that the new release has changed, on the only node that runs it.
+    pub(crate) async fn check_canary(&self, node: usize) {
+        self.load.check_canary(&self.cluster.app(node).entrance).await;
+    }
+
     /// Returns while many calls are in flight. They and all later ones may fail, until all nodes are ready again.
     pub(crate) async fn begin_fault(&mut self) {
         self.load.surge(FAULT_SURGE);

@@ -1,4 +1,5 @@
-//! Counters in a sharded service, whose two keys end up in two ranges. The new release adds a field.
+//! Counters in a sharded service, whose two keys end up in two ranges. The new release adds a field, and changes the
+//! [command](super::commands).
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -10,6 +11,7 @@ use quorate::sharded::{self, Context, Shard};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::commands::{self, CANARY_KEY, Change, NewChange, OldChange};
 use crate::Result;
 use crate::workload::{Access, Answer, Node, Release, Service, Target, Workload, Writes};
 
@@ -44,9 +46,10 @@ struct Range<V> {
 
 /// A release's value of one key.
 trait Value: Default + Serialize + DeserializeOwned + Send + Sync + 'static {
+    type Change: Change;
     const VERSION: u32;
     fn count(&self) -> u64;
-    fn increment(&mut self);
+    fn add(&mut self, amount: u64);
     fn migrate(&mut self) {}
 }
 
@@ -56,14 +59,15 @@ struct Count {
 }
 
 impl Value for Count {
+    type Change = OldChange;
     const VERSION: u32 = 0;
 
     fn count(&self) -> u64 {
         self.count
     }
 
-    fn increment(&mut self) {
-        self.count += 1;
+    fn add(&mut self, amount: u64) {
+        self.count += amount;
     }
 }
 
@@ -75,14 +79,15 @@ struct NewCount {
 }
 
 impl Value for NewCount {
+    type Change = NewChange;
     const VERSION: u32 = 1;
 
     fn count(&self) -> u64 {
         self.count
     }
 
-    fn increment(&mut self) {
-        self.count += 1;
+    fn add(&mut self, amount: u64) {
+        self.count += amount;
     }
 
     fn migrate(&mut self) {
@@ -91,15 +96,15 @@ impl Value for NewCount {
 }
 
 impl<V: Value> Shard for Range<V> {
-    type Command = ();
+    type Command = V::Change;
     type Response = ();
     type Query = ();
     type Answer = u64;
     const SCHEMA: Schema = Schema::exact();
     const APPLICATION_VERSION: u32 = V::VERSION;
 
-    fn apply(&mut self, key: &[u8], (): (), _: &Context<'_>) {
-        self.values.entry(key.to_vec()).or_default().increment();
+    fn apply(&mut self, key: &[u8], change: V::Change, _: &Context<'_>) {
+        self.values.entry(key.to_vec()).or_default().add(change.amount());
     }
 
     fn query(&self, key: &[u8], (): (), _: &Context<'_>) -> u64 {
@@ -126,11 +131,16 @@ impl<V: Value> Shard for Range<V> {
 #[async_trait]
 impl<V: Value> Target for sharded::Client<Range<V>> {
     async fn write(&self, key: &str, _: u64) -> Answer<()> {
-        Ok(self.propose(key, ()).await?)
+        Ok(self.propose(key, Change::increment()).await?)
     }
 
     async fn read(&self, key: &str) -> Answer<u64> {
         Ok(self.query(key, ()).await?)
+    }
+
+    async fn try_changed_calls(&self) -> Answer<()> {
+        let propose = |change| async move { Ok(self.propose(CANARY_KEY, change).await?) };
+        commands::try_on_canary(propose, || self.read(CANARY_KEY)).await
     }
 }
 

@@ -1,4 +1,5 @@
-//! Counters in a state machine. The new release adds a field, and inserts a variant into the command.
+//! Counters in a state machine. The new release adds a field, inserts a variant into the command, and changes the
+//! [command's content](super::commands).
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -11,6 +12,7 @@ use quorate::raft::client::{self, Queryable};
 use quorate::raft::{self, ApplyContext, SerdeStateMachine};
 use serde::{Deserialize, Serialize};
 
+use super::commands::{self, CANARY_KEY, Change, NewChange, OldChange};
 use crate::Result;
 use crate::workload::{Access, Answer, Node, Release, Service, Target, Workload, Writes};
 
@@ -42,7 +44,7 @@ struct Counters {
 
 #[derive(Serialize, Deserialize)]
 enum Command {
-    Increment(String),
+    Change(String, OldChange),
 }
 
 impl SerdeStateMachine for Counters {
@@ -50,8 +52,8 @@ impl SerdeStateMachine for Counters {
     type Response = ();
     const SCHEMA: Schema = Schema::exact();
 
-    fn apply(&mut self, Command::Increment(key): Command, _: &ApplyContext) {
-        *self.counts.entry(key).or_default() += 1;
+    fn apply(&mut self, Command::Change(key, change): Command, _: &ApplyContext) {
+        *self.counts.entry(key).or_default() += change.amount();
     }
 }
 
@@ -75,7 +77,7 @@ struct NewCounters {
 #[derive(Serialize, Deserialize)]
 enum NewCommand {
     Reset(String),
-    Increment(String),
+    Change(String, NewChange),
 }
 
 impl SerdeStateMachine for NewCounters {
@@ -96,7 +98,7 @@ impl SerdeStateMachine for NewCounters {
     fn apply(&mut self, command: NewCommand, _: &ApplyContext) {
         match command {
             NewCommand::Reset(key) => drop(self.counts.remove(&key)),
-            NewCommand::Increment(key) => *self.counts.entry(key).or_default() += 1,
+            NewCommand::Change(key, change) => *self.counts.entry(key).or_default() += change.amount(),
         }
         if let Some(total) = &mut self.total {
             *total = self.counts.values().sum();
@@ -115,25 +117,31 @@ impl Queryable for NewCounters {
 
 /// What the two releases have in common.
 trait Counting: SerdeStateMachine + Queryable<Query = String, Answer = u64> {
-    fn increment(key: &str) -> Self::Command;
+    type Change: Change;
+
+    fn command(key: &str, change: Self::Change) -> Self::Command;
 }
 
 impl Counting for Counters {
-    fn increment(key: &str) -> Command {
-        Command::Increment(key.to_owned())
+    type Change = OldChange;
+
+    fn command(key: &str, change: OldChange) -> Command {
+        Command::Change(key.to_owned(), change)
     }
 }
 
 impl Counting for NewCounters {
-    fn increment(key: &str) -> NewCommand {
-        NewCommand::Increment(key.to_owned())
+    type Change = NewChange;
+
+    fn command(key: &str, change: NewChange) -> NewCommand {
+        NewCommand::Change(key.to_owned(), change)
     }
 }
 
 #[async_trait]
 impl<S: Counting> Target for raft::Node<S> {
     async fn write(&self, key: &str, _: u64) -> Answer<()> {
-        self.propose(S::increment(key)).await?;
+        self.propose(S::command(key, Change::increment())).await?;
         Ok(())
     }
 
@@ -146,12 +154,20 @@ impl<S: Counting> Target for raft::Node<S> {
         let key = key.to_owned();
         Some(self.local(move |state| state.query(key.clone())).await.map_err(Into::into))
     }
+
+    async fn try_changed_calls(&self) -> Answer<()> {
+        let propose = |change| async move {
+            self.propose(S::command(CANARY_KEY, change)).await?;
+            Ok(())
+        };
+        commands::try_on_canary(propose, || Target::read(self, CANARY_KEY)).await
+    }
 }
 
 #[async_trait]
 impl Target for client::Client<Counters> {
     async fn write(&self, key: &str, _: u64) -> Answer<()> {
-        Ok(self.propose(Counters::increment(key)).await?)
+        Ok(self.propose(Counters::command(key, Change::increment())).await?)
     }
 
     async fn read(&self, key: &str) -> Answer<u64> {

@@ -1,4 +1,4 @@
-//! Runs the new release on one node for a while, and rolls that node back.
+//! Runs the new release on one node for a while, tries its changed commands, and rolls that node back.
 
 use quorate_life_cycle::{Release, Result};
 
@@ -16,6 +16,9 @@ fn a_canary_is_rolled_back() {
 async fn run(world: &mut World) -> Result {
     let node = world.any_node();
     world.deploy(node, Release::New).await?;
+    if world.release == Release::Old {
+        world.check_canary(node).await;
+    }
     world.run_for(10).await;
     world.deploy(node, world.release).await
 }
