@@ -104,6 +104,11 @@ impl Lease {
         }
     }
 
+    /// Makes the next check without a permit ask the owner.
+    pub(super) fn forget_exhaustion(&mut self) {
+        self.exhausted_until = Time::ZERO;
+    }
+
     /// Queues a check, unless too many wait.
     pub(super) fn wait(&mut self) -> Result<oneshot::Receiver<Decision>, Rejected> {
         if self.waiters.len() >= WAITERS_MAX {

@@ -241,6 +241,13 @@ impl State {
         }
     }
 
+    /// Notes that a peer has started. It may have a higher quota than the node that has named the time of a key's next permit.
+    pub(super) fn forget_exhaustion(&mut self) {
+        for lease in self.leases.entries() {
+            lease.forget_exhaustion();
+        }
+    }
+
     /// From now on, all keys use this node's share.
     pub(super) fn stop(&mut self) {
         self.is_stopped = true;

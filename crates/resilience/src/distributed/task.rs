@@ -109,6 +109,7 @@ impl Responder {
         };
         let report = limiter.change(|state, now| state.owner.answer(now, from, request));
         if matches!(request.action, Action::Fetch { has_started: true, .. }) {
+            limiter.lock().forget_exhaustion();
             self.registry.report(&limiter.name, from, Finding::Serves);
         }
         hand_over::Response::Report(report)

@@ -178,4 +178,6 @@ fn read_count(reader: &mut Reader<&[u8]>) -> Result<usize, Error> {
 }
 
 #[cfg(test)]
+mod damage;
+#[cfg(test)]
 mod frozen;

@@ -189,3 +189,33 @@ async fn the_buckets_of_many_keys_move_in_pages() {
     deployment.restart(2, per_day(1)).await;
     assert_eq!(admitted_keys().await, 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_rollback_of_a_canary_with_a_lower_quota_ends_its_rejections() {
+    let deployment = Deployment::new(3, per_day(1_000)).await;
+    let canary = owner(&deployment);
+    let other = deployment.limiter(others(&deployment)[0]);
+    deployment.restart(canary, per_day(10)).await;
+    assert_eq!(admitted(&other, 20).await, 10);
+    deployment.restart(canary, per_day(1_000)).await;
+    assert_eq!(admitted(&other, 20).await, 20);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_used_quota_stays_used_when_all_nodes_are_replaced_at_once() {
+    let deployment = Deployment::new(3, per_day(1)).await;
+    let keys = Vec::from_iter(0..200_u64);
+    let count = async |node| {
+        let limiter = deployment.limiter(node);
+        join_all(keys.iter().map(|key| limiter.check(key))).await.iter().filter(|it| it.is_ok()).count()
+    };
+    assert_eq!(count(1).await, 200);
+    join_all((4..=6).map(|node| deployment.start(node, per_day(1)))).await;
+    join_all((1..=3).map(|node| deployment.stop(node))).await;
+    assert_eq!(count(4).await, 0);
+    for node in 1..=3 {
+        deployment.remove(node).await;
+    }
+    sleep(3 * SECOND).await;
+    assert_eq!(count(5).await, 0);
+}

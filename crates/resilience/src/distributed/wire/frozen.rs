@@ -3,6 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::distributed::wire::damage::damaged;
 
 const REQUEST: &[u8] = b"\x01\x64\0\0\0\x00\xca\x9a\x3b\0\0\0\0\x14\0\0\0\
     \x01\0\0\0\x07\0\0\0\0\0\0\0\x02\0\0\0\x03\0\0\0";
@@ -32,15 +33,8 @@ fn each_message_keeps_its_bytes() {
 proptest! {
     #[test]
     fn a_damaged_message_is_an_error_or_encodes_to_itself(
-        message in prop::sample::select(vec![REQUEST, GRANTED, UNKNOWN_LIMITER, OTHER_QUOTA]),
-        changes in prop::collection::vec(any::<(prop::sample::Index, u8)>(), 0..4),
-        length in prop::option::of(0_usize..60),
+        bytes in damaged(vec![REQUEST, GRANTED, UNKNOWN_LIMITER, OTHER_QUOTA]),
     ) {
-        let mut bytes = message.to_vec();
-        for (index, byte) in changes {
-            *index.get_mut(&mut bytes) = byte;
-        }
-        bytes.resize(length.unwrap_or(bytes.len()), 0);
         if let Ok(request) = Request::decode(&bytes) {
             prop_assert_eq!(&request.encode(), &bytes);
         }

@@ -3,6 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::distributed::wire::damage::damaged;
 
 const FETCH: &[u8] =
     b"\x02\x64\0\0\0\x00\xca\x9a\x3b\0\0\0\0\x14\0\0\0\x00\x09\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x01";
@@ -41,15 +42,8 @@ fn each_message_keeps_its_bytes() {
 proptest! {
     #[test]
     fn a_damaged_message_is_an_error_or_encodes_to_itself(
-        message in prop::sample::select(vec![FETCH, PROBE, STORE, STOPPED, REPORT, UNKNOWN_LIMITER]),
-        changes in prop::collection::vec(any::<(prop::sample::Index, u8)>(), 0..4),
-        length in prop::option::of(0_usize..60),
+        bytes in damaged(vec![FETCH, PROBE, STORE, STOPPED, REPORT, UNKNOWN_LIMITER]),
     ) {
-        let mut bytes = message.to_vec();
-        for (index, byte) in changes {
-            *index.get_mut(&mut bytes) = byte;
-        }
-        bytes.resize(length.unwrap_or(bytes.len()), 0);
         if let Ok(request) = Request::decode(&bytes) {
             prop_assert_eq!(&request.encode(), &bytes);
         }
