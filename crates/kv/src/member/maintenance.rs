@@ -5,7 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use quorate_raft::error::StartError;
-use quorate_raft::status::{RoleKind, Status};
+use quorate_raft::status::{Availability, RoleKind, Status};
 use quorate_raft::{Handle, Node};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -66,6 +66,11 @@ impl Maintenance {
 
     /// Commits version 2 when the store is full, because jobs then need it.
     pub(super) async fn admit_jobs_when_full(&self, mut refusals: watch::Receiver<()>) {
+        // The log that a start applies again can have refusals from before an upgrade, which must not rule out its rollback.
+        if self.node.wait(|status| status.availability == Availability::Ready).await.is_err() {
+            return;
+        }
+        refusals.mark_unchanged();
         while refusals.changed().await.is_ok() {
             if self.node.status().role != RoleKind::Leader {
                 continue;
