@@ -134,7 +134,7 @@ async fn backups_go_on_in_a_full_store_and_each_interval_keeps_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_repeated_run_replaces_only_its_own_backup() {
+async fn a_repeated_run_keeps_its_backup_and_writes_no_other() {
     let cluster = stores(1).await;
     let directory = tempfile::tempdir().unwrap();
     let backups = Backups::new(directory.path(), INTERVAL).keep(3);
@@ -148,9 +148,7 @@ async fn a_repeated_run_replaces_only_its_own_backup() {
     for _ in 0..3 {
         // The store is as a crash before the run's record leaves it.
         cluster.app(0).put("quorate/jobs/runs/quorate-backups", "2").await.unwrap();
-        let after = back_up_until_run_3().await;
-        assert_eq!(after[..2], before[..2]);
-        assert!(after.len() == 3 && after[2] > before[2], "{after:?}");
+        assert_eq!(back_up_until_run_3().await, before);
     }
 }
 
@@ -194,4 +192,92 @@ async fn a_lower_keep_frees_space_before_an_attempt_and_a_hung_upload_times_out(
     let after = names(directory.path());
     assert!(matches!(&after[..], [old, new] if *old == before[2] && new.ends_with(".pending")), "{after:?}");
     assert_eq!(cluster.node(0).health(), Ok(()));
+}
+
+#[tokio::test(start_paused = true)]
+#[cfg_attr(debug_assertions, ignore = "slow")]
+async fn trying_one_backup_after_another_in_restores_pushes_none_out() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut cluster = stores(1).await;
+    let backups = Backups::new(directory.path(), INTERVAL).keep(3);
+    let runner = cluster.node(0).schedule_backups(cluster.app(0), backups).unwrap();
+    until(&mut runner.events(), JobEvent::Succeeded(3)).await;
+    runner.shutdown().await;
+    let before = names(directory.path());
+
+    for (index, name) in before.iter().enumerate().rev() {
+        cluster.restore(directory.path().join(name)).await.unwrap();
+        cluster.ready().await.unwrap();
+        // The restored store has no record of the run that wrote its backup, so it repeats that run.
+        let backups = Backups::new(directory.path(), INTERVAL).keep(3);
+        let runner = cluster.node(0).schedule_backups(cluster.app(0), backups).unwrap();
+        until(&mut runner.events(), JobEvent::Succeeded(index as u64 + 1)).await;
+        runner.shutdown().await;
+        assert_eq!(names(directory.path()), before);
+        let newest = cluster.app(0).get("quorate/backups/newest").await.unwrap().unwrap().value;
+        let time = std::str::from_utf8(&newest).unwrap();
+        assert!(time.len() == 24 && name.starts_with(&time.replace(['-', ':'], "")), "{time}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+#[cfg_attr(debug_assertions, ignore = "slow")]
+async fn a_restored_store_keeps_its_version_and_its_jobs_run_although_it_is_full() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut cluster = stores(1).await;
+    cluster.app(0).set_bytes_max(1).await.unwrap();
+    let backups = Backups::new(directory.path(), INTERVAL).without_history();
+    let runner = cluster.node(0).schedule_backups(cluster.app(0), backups.clone()).unwrap();
+    until(&mut runner.events(), JobEvent::Succeeded(2)).await;
+
+    cluster.restore(directory.path().join(&names(directory.path())[1])).await.unwrap();
+    cluster.ready().await.unwrap();
+    assert_eq!(cluster.app(0).status().application_version, 2);
+    let runner = cluster.node(0).schedule_backups(cluster.app(0), backups).unwrap();
+    until(&mut runner.events(), JobEvent::Succeeded(4)).await;
+    assert_eq!(names(directory.path()).len(), 4);
+}
+
+/// A store without an application version, as after an upgrade.
+async fn old_store(count: usize) -> TestCluster<quorate::kv::Member> {
+    let hold_back = |config: &mut quorate::cluster::Config| config.tune = |raft| raft.format_revision = 0;
+    TestCluster::start_with(count, hold_back, async |node: &Cluster| node.kv("kv").await)
+        .await
+        .expect("it starts")
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_store_that_cannot_commit_version_2_loses_no_backup_to_repeats() {
+    let directory = tempfile::tempdir().unwrap();
+    let cluster = old_store(1).await;
+    let backups = Backups::new(directory.path(), INTERVAL).keep(3);
+    let runner = cluster.node(0).schedule_backups(cluster.app(0), backups).unwrap();
+    until(&mut runner.events(), JobEvent::Succeeded(3)).await;
+    let before = names(directory.path());
+    let limits = cluster.app(0).usage().await.unwrap().limits;
+    cluster.app(0).set_limits(limits.with_bytes_max(1)).await.unwrap();
+    tokio::time::sleep(INTERVAL * 5 / 2).await;
+    let after = names(directory.path());
+    assert!(after.len() == 3 && after[0] == before[2], "{before:?} {after:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_upgraded_store_commits_version_2_only_if_it_is_full_after_the_upgrade() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut cluster = old_store(1).await;
+    let limits = cluster.app(0).usage().await.unwrap().limits;
+    cluster.app(0).set_limits(limits.with_bytes_max(1)).await.unwrap();
+    cluster.app(0).put("key", "value").await.unwrap_err();
+    cluster.app(0).set_limits(limits).await.unwrap();
+
+    cluster.config_mut(0).tune = |_| {};
+    cluster.restart(0).await.unwrap();
+    let runner = cluster.node(0).schedule_backups(cluster.app(0), Backups::new(directory.path(), INTERVAL));
+    let runner = runner.unwrap();
+    until(&mut runner.events(), JobEvent::Succeeded(5)).await;
+    assert!(cluster.app(0).status().application_version < 2);
+
+    cluster.app(0).set_limits(limits.with_bytes_max(1)).await.unwrap();
+    until(&mut runner.events(), JobEvent::Succeeded(7)).await;
+    assert_eq!(cluster.app(0).status().application_version, 2);
 }

@@ -249,3 +249,31 @@ async fn a_rate_limit_holds_on_a_network_as_slow_as_round_trip_says() {
     }
     assert_eq!(admitted, 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_stop_lets_open_calls_finish_and_refuses_further_ones_as_not_done() {
+    const WAIT: Rpc<Duration, ()> = Rpc::named(ProtocolId::USER);
+    let cluster = stores(3).await;
+    let kv = cluster.app(0).clone();
+    let answer = move |_, delay| {
+        let kv = kv.clone();
+        async move {
+            sleep(delay).await;
+            kv.put("key", "value").await.expect("the store outlasts the call");
+            Ok(())
+        }
+    };
+    cluster.node(0).serve(WAIT, answer).unwrap();
+    let call_at = async |time: Duration, delay: Duration| {
+        sleep(time).await;
+        cluster.node(1).call(WAIT.within(5 * SECOND), cluster.node(0).node_id(), &delay).await
+    };
+    let stop = async {
+        sleep(SECOND).await;
+        cluster.node(0).shutdown().await
+    };
+    let (open, late, _) =
+        tokio::join!(call_at(Duration::ZERO, 3 * SECOND), call_at(2 * SECOND, Duration::ZERO), stop);
+    assert_eq!(open, Ok(()));
+    assert_eq!(late.unwrap_err().outcome(), quorate::core::Outcome::NotDone);
+}

@@ -11,6 +11,7 @@ mod leaderless_client;
 mod networks;
 mod operations;
 mod procedures;
+mod rate_limits;
 mod reasons;
 mod routes;
 mod services;

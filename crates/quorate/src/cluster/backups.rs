@@ -173,11 +173,30 @@ impl BackupTask {
     async fn run(self: Arc<Self>, run: Run) -> TaskResult {
         let series = self.series(&run).await?;
         let folder = Folder::new(self.settings.directory.clone(), self.cluster, series);
-        let mut attempts = Attempts::load(&self.store, &run).await?;
+        let attempts = Attempts::load(&self.store, &run).await?;
+        // A second backup of one run would push out that of another interval.
+        let name = match folder.find(attempts.names()).await? {
+            Some(name) => name,
+            None => self.write(&run, &folder, attempts).await?,
+        };
+        let newest = Op::put(NEWEST_KEY, folder::time_of(&name));
+        if let Err(error) = folder.prune(self.settings.keep, Some(name)).await {
+            run.warn(error.to_string());
+        }
+        // The backup exists, so a failure here must not fail the run.
+        if let Err(error) = self.store.txn(Txn::new().when(run.is_held()).then(newest)).await {
+            run.warn(format!("cannot record the time of the newest backup: {error}"));
+        }
+        Ok(())
+    }
+
+    /// Writes and uploads a backup, and returns its name.
+    async fn write(&self, run: &Run, folder: &Folder, mut attempts: Attempts) -> Result<String, BoxError> {
         // This frees a full directory once the operator has lowered `keep`. The deletion after the backup reports any failure.
-        let _ = folder.prune(self.settings.keep, attempts.names()).await;
-        let started = self.clock.now().max(SystemTime::UNIX_EPOCH);
-        let mut draft = folder.begin(started).await?;
+        let _ = folder.prune(self.settings.keep, None).await;
+        let mut draft = folder.begin(self.clock.now().max(SystemTime::UNIX_EPOCH)).await?;
+        let backup_name = draft.name().to_owned();
+        attempts.add(&self.store, run, &backup_name).await?;
         let services = self.registry.upgrade().ok_or(Error::Stopping)?.all_services()?;
         for (name, service) in services {
             let written = service.back_up(&draft.add_file(&name), self.settings.history).await;
@@ -187,18 +206,9 @@ impl BackupTask {
             let backup = folder.set_pending(&mut draft).await?;
             upload(backup).await.map_err(|error| format!("cannot upload the backup: {error}"))?;
         }
-        attempts.add(&self.store, &run, draft.name()).await?;
         let path = folder.finish(draft).await?;
         tracing::info!(path = %path.display(), "wrote a backup");
-        if let Err(error) = folder.prune(self.settings.keep, attempts.names()).await {
-            run.warn(error.to_string());
-        }
-        let newest = Op::put(NEWEST_KEY, humantime::format_rfc3339_millis(started).to_string());
-        // The backup exists, so a failure here must not repeat the run.
-        if let Err(error) = self.store.txn(Txn::new().when(run.is_held()).then(newest)).await {
-            run.warn(format!("cannot record the time of the newest backup: {error}"));
-        }
-        Ok(())
+        Ok(backup_name)
     }
 
     /// Returns the random number that the backups of this store have in common, and chooses it for the first backup.

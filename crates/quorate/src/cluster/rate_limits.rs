@@ -1,7 +1,7 @@
 //! Rate limits that hold across the members.
 
 use std::convert::Infallible;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use quorate_driver::handle::{ShutdownSignal, Task};
@@ -9,17 +9,19 @@ use quorate_raft::members::Members;
 use quorate_resilience::distributed::{Config, DistributedLimiter, Limiters};
 
 use super::config::DEFAULT_ROUND_TRIP;
-use super::handles::Group;
+use super::handles::{Group, Handles};
 use super::{Cluster, Error, Handle};
 
 impl Cluster {
     /// Returns a per-key rate limiter whose quota holds for all members together. `config` can be a
     /// [`Quota`](quorate_resilience::rate_limit::Quota).
     ///
-    /// Call it on each node, with the same name and quota, after a Raft service has started. The keys are spread over that service's
-    /// [`members`](Self::members), and follow a change within a second. Until this node has joined, it counts as the only member, so
-    /// serve requests only once it is [`ready`](Self::ready). A repeated call returns the same limiter. If you have raised
-    /// [`round_trip`](super::Config::round_trip), the limiter's `deadline` is at least three round trips.
+    /// Call it on each node, with the same name and quota, after a Raft service has started. The keys are spread over the members of the
+    /// first such service that is in neither `adding` nor `removing`, or else of the first. They follow a change within a second. Until
+    /// this node has joined, it counts as the only member, so serve requests only once it is [`ready`](Self::ready).
+    ///
+    /// The call waits until the limiter has [fetched its buckets](Limiters::ready). A repeated call returns the same limiter. If you have
+    /// raised [`round_trip`](super::Config::round_trip), the limiter's `deadline` is at least three round trips.
     ///
     /// A limiter stores nothing and is not a service, so it does not affect the node's health. A stopping node hands its buckets to the
     /// other members and fetches them when it starts again, so a rolling deploy renews no quota. After the node has stopped, the limiter
@@ -52,7 +54,11 @@ impl Cluster {
             // A check may wait for an earlier request to the same owner, and then for its own.
             config.deadline = config.deadline.max(3 * self.config.round_trip);
         }
-        Ok(self.limiters().await?.limiter(name, config)?)
+        let limiters = self.limiters().await?;
+        let limiter = limiters.limiter(name, config)?;
+        // The node may already be healthy, so nothing else keeps requests away.
+        limiters.ready().await;
+        Ok(limiter)
     }
 
     /// Gives the limiters, if there are any, the current members, and waits until they have their buckets. Without this, a node that
@@ -62,24 +68,30 @@ impl Cluster {
         else {
             return;
         };
-        let Some(group) = self.handles.lock().first_group.clone() else { return };
-        update_members(&limiters, &*group).await;
+        update_members(&limiters, &self.handles).await;
         limiters.ready().await;
     }
 
     /// Starts the node's limiters on the first call.
     async fn limiters(&self) -> Result<Limiters, Error> {
         let transport = Arc::clone(&self.resources().await?.transport);
-        let members = self.members().await?;
+        let members = match followed_group(&self.handles) {
+            Some(group) => group.members().await.map_err(|error| Error::Members { source: error.into() })?,
+            None => self.members().await?,
+        };
         let mut handles = self.handles.lock();
         if let Some(running) = &handles.rate_limits {
             return Ok(running.limiters.clone());
         }
         // The node may have stopped while it listed the members.
-        let group = handles.first_group.clone().ok_or(Error::Stopping)?;
+        if handles.first_group.is_none() {
+            return Err(Error::Stopping);
+        }
         let limiters = Limiters::start(transport, ids(&members))
             .map_err(|error| Error::start("the rate limiters", error))?;
-        let task = Task::spawn(|shutdown| follow_members(limiters.clone(), group, shutdown));
+        // The handles own the task.
+        let owner = Arc::downgrade(&self.handles);
+        let task = Task::spawn(|shutdown| follow_members(limiters.clone(), owner, shutdown));
         handles.rate_limits = Some(RateLimits { limiters: limiters.clone(), task });
         Ok(limiters)
     }
@@ -100,13 +112,14 @@ impl RateLimits {
 
 async fn follow_members(
     limiters: Limiters,
-    group: Arc<dyn Group>,
+    handles: Weak<Handles>,
     shutdown: ShutdownSignal,
 ) -> Result<(), Infallible> {
     let follow = async {
         loop {
             tokio::time::sleep(MEMBERS_INTERVAL).await;
-            update_members(&limiters, &*group).await;
+            let Some(handles) = handles.upgrade() else { return };
+            update_members(&limiters, &handles).await;
         }
     };
     tokio::select! {
@@ -118,7 +131,14 @@ async fn follow_members(
     Ok(())
 }
 
-async fn update_members(limiters: &Limiters, group: &dyn Group) {
+/// A service that a rolling deploy adds has no members until its last node runs it, so it is followed only if there is no other.
+fn followed_group(handles: &Handles) -> Option<Arc<dyn Group>> {
+    let handles = handles.lock();
+    handles.first_lasting_group.clone().or_else(|| handles.first_group.clone())
+}
+
+async fn update_members(limiters: &Limiters, handles: &Handles) {
+    let Some(group) = followed_group(handles) else { return };
     // If Raft is overloaded, the previous list serves until the next poll.
     let Ok(members) = group.members().await else { return };
     if let Err(error) = limiters.set_members(ids(&members)) {

@@ -1,7 +1,7 @@
-//! The backups of the current run. A run is repeated if its node fails before it has recorded the run, and all its backups count as one.
+//! The names that the attempts of the current run have given their backups.
 //!
-//! A name is stored after its backup's files are written. A restored cluster therefore does not find the name of the backup that it was
-//! restored from, and keeps that backup although it repeats the run.
+//! A run is repeated if its node fails before it has recorded the run. A restore repeats the run that wrote its backup. A name is stored
+//! before its backup is written, so in both cases the repeat can find the run's backup.
 
 use quorate_kv::lock::job::Run;
 use quorate_kv::{Error, Kv, Op, Txn};
@@ -21,12 +21,11 @@ impl Attempts {
         Ok(Self { names: names.split_whitespace().map(str::to_owned).collect() })
     }
 
-    /// Oldest first.
-    pub(super) fn names(&self) -> Vec<String> {
-        self.names.clone()
+    pub(super) fn names(&self) -> &[String] {
+        &self.names
     }
 
-    /// Records a backup that is about to count. It fails on a node that has lost the job, so that this node deletes nothing.
+    /// Records a backup that is about to be written. It fails on a node that has lost the job.
     pub(super) async fn add(&mut self, store: &Kv, run: &Run, name: &str) -> Result<(), BoxError> {
         self.names.push(name.to_owned());
         self.names.drain(..self.names.len().saturating_sub(NAMES_MAX));
@@ -42,5 +41,5 @@ impl Attempts {
 
 /// The run's number and the names of its backups, separated by spaces.
 const KEY: &str = "quorate/backups/attempts";
-/// Each attempt deletes the earlier ones in its directory, so only the latest names matter.
+/// An attempt that has completed its backup is followed only by those of nodes with another directory, so only the latest names matter.
 const NAMES_MAX: usize = 32;

@@ -90,19 +90,25 @@ impl Folder {
         .await
     }
 
-    /// Deletes the oldest backups beyond `keep`, and the incomplete ones. `attempts` are the backups of the current run, oldest first.
-    ///
-    /// The last of those attempts replaces the others. It counts as the newest backup, even if the clock was set back.
-    pub(super) async fn prune(&self, keep: usize, mut attempts: Vec<String>) -> Result<(), BoxError> {
+    /// The first of `names` that is a complete backup here.
+    pub(super) async fn find(&self, names: &[String]) -> Result<Option<String>, BoxError> {
+        let complete = self.on_disk(|folder| {
+            fs::create_dir_all(&folder.directory)?;
+            folder.list("")
+        });
+        Ok(complete.await?.into_iter().find(|name| names.contains(name)))
+    }
+
+    /// Deletes the oldest backups beyond `keep`, and the incomplete ones. `newest` counts as the newest, even if the clock was set back.
+    pub(super) async fn prune(&self, keep: usize, newest: Option<String>) -> Result<(), BoxError> {
         let folder = self.clone();
         let prune = move || {
             let mut others = folder.list("").map_err(|error| error.to_string())?;
-            attempts.retain(|name| others.contains(name));
-            others.retain(|name| !attempts.contains(name));
-            let others_kept = if attempts.pop().is_some() { keep - 1 } else { keep };
+            others.retain(|name| Some(name) != newest.as_ref());
+            let others_kept = if newest.is_some() { keep - 1 } else { keep };
             others.truncate(others.len().saturating_sub(others_kept));
             let incomplete = folder.list(PARTIAL).map_err(|error| error.to_string())?;
-            folder.delete(&[incomplete, attempts, others].concat())
+            folder.delete(&[incomplete, others].concat())
         };
         let result = blocking(prune).await?;
         result.map_err(|error| {
@@ -151,6 +157,12 @@ impl Folder {
         result
             .map_err(|error| format!("cannot write backups in {}: {error}", self.directory.display()).into())
     }
+}
+
+/// When the backup of this name began, in the form of RFC 3339.
+pub(super) fn time_of(name: &str) -> String {
+    assert!(name.get(..20).is_some_and(is_time), "the name is that of a backup");
+    format!("{}-{}-{}:{}:{}", &name[..4], &name[4..6], &name[6..11], &name[11..13], &name[13..20])
 }
 
 /// Whether the text has the form `20270103T160502.123Z`.

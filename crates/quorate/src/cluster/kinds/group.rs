@@ -85,9 +85,15 @@ impl Cluster {
         server: impl GroupServer,
     ) -> Result<(), Error> {
         node.name_service(slot.name());
+        #[cfg(feature = "resilience-distributed")]
+        let is_lasting = !self.config.adding.iter().chain(&self.config.removing).any(|it| it == slot.name());
         let service = slot.name().to_owned();
         slot.fill(Arc::new(Group { service, node: node.clone(), server, size: self.config.size })).await?;
         self.handles.add_raft(node);
+        #[cfg(feature = "resilience-distributed")]
+        if is_lasting {
+            self.handles.add_lasting_raft(node);
+        }
         Ok(())
     }
 }

@@ -1,0 +1,82 @@
+//! A node's rate limiter through starts and deploys.
+#![expect(clippy::unwrap_used, reason = "a test helper panics as its test would")]
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use quorate::cluster::{Cluster, Error, Handle, TestCluster};
+use quorate::resilience::distributed::DistributedLimiter;
+use quorate::resilience::rate_limit::Quota;
+use tokio::time::sleep;
+
+use crate::fixture::{Counter, soon};
+
+const USERS: usize = 40;
+
+async fn daily(node: &Cluster) -> Result<DistributedLimiter, Error> {
+    node.rate_limiter("api", Quota::new(1, Duration::from_secs(86_400), 1).unwrap()).await
+}
+
+async fn start_app(node: &Cluster) -> Result<DistributedLimiter, Error> {
+    node.raft("counter", Counter::<true>::default()).await?;
+    daily(node).await
+}
+
+/// Three nodes on which each user has used up the quota.
+async fn used_up() -> TestCluster<DistributedLimiter> {
+    let cluster = TestCluster::start(3, start_app).await.unwrap();
+    assert_eq!(admitted(cluster.app(0)).await, USERS);
+    cluster
+}
+
+async fn admitted(limiter: &DistributedLimiter) -> usize {
+    let check = async |user: u64| limiter.check(&user).await;
+    join_all((0..USERS as u64).map(check)).await.iter().filter(|result| result.is_ok()).count()
+}
+
+/// Waits as a load balancer's probe does, without `Cluster::ready`.
+async fn until_healthy(node: &Cluster) {
+    while node.health().is_err() {
+        sleep(Duration::from_millis(5)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_node_renews_no_quota_from_the_moment_that_it_is_healthy() {
+    let mut cluster = used_up().await;
+    let new = cluster.add_node().await.unwrap();
+    soon(until_healthy(cluster.node(new))).await;
+    assert_eq!(admitted(cluster.app(new)).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deploy_that_adds_a_service_above_the_others_renews_no_quota() {
+    let mut cluster = used_up().await;
+    let next_release = async |node: &Cluster| {
+        node.raft("added", Counter::<true>::default()).await?;
+        start_app(node).await
+    };
+    for number in 0..3 {
+        cluster.stop_when_safe(number).await.unwrap();
+        cluster.config_mut(number).adding.push("added".to_owned());
+        cluster.restart_with(number, next_release).await.unwrap();
+        cluster.ready().await.unwrap();
+        assert_eq!(admitted(cluster.app(number)).await, 0, "on node {number}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_limiter_that_is_created_on_a_ready_node_has_its_buckets_and_keeps_the_node_ready() {
+    let start_app = async |node: &Cluster| node.raft("counter", Counter::<true>::default()).await;
+    let mut cluster = TestCluster::start(3, start_app).await.unwrap();
+    cluster.set_round_trip(Duration::from_millis(60));
+    for number in 0..3 {
+        daily(cluster.node(number)).await.unwrap();
+        assert_eq!(cluster.node(number).health(), Ok(()));
+    }
+    sleep(Duration::from_secs(2)).await;
+    assert_eq!(admitted(&daily(cluster.node(1)).await.unwrap()).await, USERS);
+    cluster.restart(0).await.unwrap();
+    cluster.ready().await.unwrap();
+    assert_eq!(admitted(&daily(cluster.node(0)).await.unwrap()).await, 0);
+}
