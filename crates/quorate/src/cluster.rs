@@ -4,6 +4,7 @@
 //! [resizing]: manual::resizing
 //! [runbook]: crate::cluster
 //! [secrets]: manual::secrets
+//! [status]: manual::status
 //!
 #![doc = include_str!("../docs/cluster.md")]
 
@@ -14,6 +15,7 @@ mod kinds;
 
 mod deletion;
 mod operations;
+mod status;
 mod stopping;
 
 mod handles;
@@ -41,6 +43,7 @@ mod http;
 mod kind;
 mod lifecycle;
 mod local;
+mod manifest;
 pub mod manual;
 mod operator;
 mod registry;

@@ -19,4 +19,5 @@ mod settings;
 mod sharded;
 #[cfg(unix)]
 mod signals;
+mod status;
 mod telemetry;

@@ -37,6 +37,11 @@ async fn the_routes_follow_the_services_beside_idle_connections() {
     {
         assert_eq!(ask(&cluster, request).await.0, status, "{request}");
     }
+    let page = ask(&cluster, "GET / HTTP/1.1\r\nAccept: text/html,*/*;q=0.8\r\nIgnored:").await.1;
+    assert!(page.contains("content-type: text/html") && page.contains("default-src 'none'"), "{page}");
+    let document = ask(&cluster, "GET /status").await.1;
+    assert!(document.contains("application/json") && document.contains(r#""state":"healthy""#), "{document}");
+    assert_eq!(ask(&cluster, "POST /status").await.0, 405);
     let (status, refusal) = ask(&cluster, "GET /safe-to-stop").await;
     assert!(status == 503 && refusal.contains("not safe to stop: kv: "), "{refusal}");
 

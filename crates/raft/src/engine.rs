@@ -15,6 +15,8 @@ pub(crate) mod deferral;
 mod dispatch;
 #[cfg(feature = "driver")]
 mod driven;
+#[cfg(all(feature = "driver", feature = "typed"))]
+pub(crate) mod measures;
 mod member_list;
 mod parts;
 
@@ -58,6 +60,8 @@ pub use quorate_core::{BootId, Core, Time};
 pub(crate) use self::applier::AnyApplier;
 #[cfg(feature = "driver")]
 pub(crate) use self::applier::History;
+#[cfg(feature = "driver")]
+pub(crate) use self::applier::framing::application_version_of;
 pub use self::applier::{Answer, Applier, ApplyError, SnapshotView};
 #[cfg(feature = "driver")]
 pub(crate) use self::applier::{Answers, Slot, panic_text, recorded_poison};

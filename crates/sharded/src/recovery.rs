@@ -102,9 +102,14 @@ fn own_copy<D: Disk>(config: &Config, log: &Log<D>) -> Result<Option<EntryId>, R
 ///
 /// [`Error::Backup`].
 pub fn verify_backup(path: impl AsRef<Path>) -> Result<usize, Error> {
-    let path = path.as_ref();
-    let count = |mut reader: Reader| reader.try_fold(0, |count, part| part.map(|_| count + 1));
-    Reader::open(path).and_then(count).map_err(|error| file_error(path, error))
+    Ok(backup_versions(path.as_ref())?.len())
+}
+
+/// For `quorate-admin` only. Like [`verify_backup`], and returns each range's application version.
+#[doc(hidden)]
+pub fn backup_versions(path: &Path) -> Result<Vec<u32>, Error> {
+    let versions = |reader: Reader| reader.map(|part| Ok(part?.application_version)).collect();
+    Reader::open(path).and_then(versions).map_err(|error| file_error(path, error))
 }
 
 /// Checks a new program against real data, in a test. It decodes each range of a backup, migrates it to that program's version, and

@@ -9,6 +9,7 @@ mod health;
 mod launcher;
 pub(crate) mod managed;
 mod members;
+mod overview;
 mod range_node;
 mod registration;
 mod replacement;

@@ -48,7 +48,7 @@ impl Causes {
         self.0.lock().unwrap().clear();
     }
 
-    fn of(&self, node: usize) -> Vec<Cause> {
+    pub(crate) fn of(&self, node: usize) -> Vec<Cause> {
         self.0.lock().unwrap().get(&node).cloned().unwrap_or_default()
     }
 }

@@ -18,6 +18,7 @@ use tokio::time::{Instant, sleep};
 use crate::backups;
 use crate::events::Event;
 use crate::observer::{Cause, Causes, Observer};
+use crate::status::Expectation;
 
 pub(crate) struct World {
     pub(crate) cluster: TestCluster<App>,
@@ -36,6 +37,7 @@ pub(crate) struct World {
 pub(crate) struct Environment {
     load: Load,
     causes: Causes,
+    expectation: Expectation,
     pub(crate) backups: PathBuf,
     /// How long the nodes that start from now on take to load a snapshot.
     pub(crate) snapshot_load_time: Rc<Cell<Duration>>,
@@ -86,7 +88,9 @@ impl Environment {
             causes: self.causes.clone(),
             floors,
         };
-        Ok(App { disk, entrance, load: self.load.clone(), observer: JoinSet::from_iter([observer.run()]) })
+        let mut observer = JoinSet::from_iter([observer.run()]);
+        observer.spawn(self.expectation.clone().watch(node.clone(), self.causes.clone()));
+        Ok(App { disk, entrance, load: self.load.clone(), observer })
     }
 }
 
@@ -99,6 +103,7 @@ impl World {
         let environment = Environment {
             load: load.clone(),
             causes: causes.clone(),
+            expectation: Expectation::default(),
             backups: backups.path().to_owned(),
             snapshot_load_time: Rc::default(),
         };
@@ -128,6 +133,7 @@ impl World {
 
     /// Runs an event, and checks that the cluster is then as good as before.
     pub(crate) async fn go_through(&mut self, event: &Event) -> Vec<Violation> {
+        self.environment.expectation.begin(event.name, self.release);
         let steps = async {
             (event.run)(self).await?;
             self.settle().await?;
@@ -139,6 +145,9 @@ impl World {
         };
         if let Err(error) = steps.await {
             self.load.report("the cluster", Property::Recovers, error.to_string());
+        } else if let Err(error) = self.environment.expectation.end(self.cluster.node(self.nodes()[0])).await
+        {
+            self.load.report("the status", Property::TrueReason, error.to_string());
         }
         self.load.take_violations()
     }

@@ -19,6 +19,7 @@ use quorate_kv::{Kv, Op, Txn};
 use self::attempts::Attempts;
 use self::folder::Folder;
 use super::error::BoxError;
+use super::manifest::ManifestWriter;
 use super::registry::Registry;
 use super::service::History;
 use super::wall_clock::WallClock;
@@ -33,6 +34,7 @@ pub struct Backups {
     timeout: Option<Duration>,
     keep: usize,
     history: History,
+    has_manifest: bool,
     upload: Option<Upload>,
 }
 
@@ -44,7 +46,8 @@ type Upload = Arc<dyn Fn(Backup) -> BoxFuture<'static, TaskResult> + Send + Sync
 pub struct Backup {
     /// Its time in UTC, its cluster's ID and its series, such as `20270103T160502.123Z-80c1f3a97b52e604-5d0c7a11`. Names sort by time.
     pub name: String,
-    /// One file for each service, named `SERVICE.backup`. The paths are valid until the hook returns.
+    /// One file for each service, named `SERVICE.backup`, and then the [manifest](Backups::with_manifest) if there is one. The paths
+    /// are valid until the hook returns.
     pub files: Vec<PathBuf>,
 }
 
@@ -57,6 +60,7 @@ impl Backups {
             timeout: None,
             keep: 24,
             history: History::Included,
+            has_manifest: false,
             upload: None,
         }
     }
@@ -77,6 +81,12 @@ impl Backups {
     /// count as compacted.
     pub fn without_history(self) -> Self {
         Self { history: History::Omitted, ..self }
+    }
+
+    /// Adds the file `manifest.json` to each backup. It lists the other files, so that `quorate-admin verify` and `restore` notice
+    /// if a copy of the backup lacks one. It is off by default, because a program may take each file in the folder for a service's.
+    pub fn with_manifest(self) -> Self {
+        Self { has_manifest: true, ..self }
     }
 
     /// Calls `upload` with each backup, for example to copy it to object storage.
@@ -100,6 +110,7 @@ impl fmt::Debug for Backups {
             .field("timeout", &self.timeout)
             .field("keep", &self.keep)
             .field("history", &self.history)
+            .field("has_manifest", &self.has_manifest)
             .finish_non_exhaustive()
     }
 }
@@ -198,9 +209,12 @@ impl BackupTask {
         let backup_name = draft.name().to_owned();
         attempts.add(&self.store, run, &backup_name).await?;
         let services = self.registry.upgrade().ok_or(Error::Stopping)?.all_services()?;
+        let mut manifest = ManifestWriter::new(started);
         for (name, service) in services {
-            let written = service.back_up(&draft.add_file(&name), self.settings.history).await;
-            written.map_err(|error| Error::task("back up", &name, error))?;
+            manifest.back_up(&name, &*service, &draft.add_file(&name), self.settings.history).await?;
+        }
+        if self.settings.has_manifest {
+            manifest.write(draft.add_manifest()).await?;
         }
         if let Some(upload) = &self.settings.upload {
             let backup = folder.set_pending(&mut draft).await?;

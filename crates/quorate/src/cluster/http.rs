@@ -21,10 +21,12 @@ use tokio::time::{interval, sleep, timeout};
 use super::Error;
 use super::lifecycle::Lifecycle;
 use super::registry::Registry;
+use super::status::{Board, page};
 
 pub(super) struct Routes {
     registry: Arc<Registry>,
     lifecycle: Lifecycle,
+    board: Arc<Board>,
     /// A check makes the peers sync their disks, so one runs at a time.
     checking: Mutex<()>,
 }
@@ -37,18 +39,24 @@ impl Routes {
         address: &str,
         registry: Arc<Registry>,
         lifecycle: Lifecycle,
+        board: Arc<Board>,
     ) -> Result<(Task, SocketAddr), Error> {
         let failed = |error| Error::start(format!("the routes on `http` ({address})"), error);
         let listener = TcpListener::bind(address.trim()).await.map_err(failed)?;
         let address = listener.local_addr().map_err(failed)?;
         // The services look the recorder up when they start.
         LazyLock::force(&RECORDER);
-        Ok((Self::spawn(listener, registry, lifecycle), address))
+        Ok((Self::spawn(listener, registry, lifecycle, board), address))
     }
 
     /// It is not async, so that the HTTP server is compiled in this crate and not in each that starts a node.
-    fn spawn(listener: TcpListener, registry: Arc<Registry>, lifecycle: Lifecycle) -> Task {
-        let routes = Arc::new(Self { registry, lifecycle, checking: Mutex::default() });
+    fn spawn(
+        listener: TcpListener,
+        registry: Arc<Registry>,
+        lifecycle: Lifecycle,
+        board: Arc<Board>,
+    ) -> Task {
+        let routes = Arc::new(Self { registry, lifecycle, board, checking: Mutex::default() });
         Task::spawn(|shutdown| async move {
             tokio::select! {
                 biased;
@@ -94,6 +102,9 @@ impl Routes {
         let service = service_fn(|request| {
             let routes = Arc::clone(&self);
             async move {
+                if let Some(response) = page::answer(&routes.board, &request).await {
+                    return response;
+                }
                 let (status, body) = routes.answer(request.method(), request.uri().path()).await;
                 Response::builder()
                     .status(status)
@@ -121,7 +132,7 @@ impl Routes {
             "/metrics" => (StatusCode::OK, self.metrics()),
             _ => (
                 StatusCode::NOT_FOUND,
-                "the routes are /live, /ready, /safe-to-stop and /metrics\n".to_owned(),
+                "the routes are /live, /ready, /safe-to-stop, /metrics and /status; a browser gets the status page at /\n".to_owned(),
             ),
         }
     }

@@ -24,3 +24,8 @@ pub mod resizing {}
 ///
 #[doc = include_str!("../../docs/secrets.md")]
 pub mod secrets {}
+
+/// [runbook]: crate::cluster
+///
+#[doc = include_str!("../../docs/status.md")]
+pub mod status {}

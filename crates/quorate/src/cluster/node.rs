@@ -20,6 +20,7 @@ use super::error::BoxError;
 use super::handles::Handles;
 use super::lifecycle::Lifecycle;
 use super::registry::Registry;
+use super::status::{Board, Reporter};
 use super::supervisor::{POLL_INTERVAL, Supervisor};
 use super::{Config, Error, Event, Status, calls, signals};
 
@@ -38,6 +39,7 @@ pub struct Cluster {
     pub(super) handles: Arc<Handles>,
     pub(super) own_handlers: quorate_transport::backend::Registry,
     pub(super) lifecycle: Lifecycle,
+    pub(super) board: Arc<Board>,
     pub(super) signals: Arc<signals::Listener>,
     /// The task owns them, so that a stop releases them.
     resources: Weak<Resources>,
@@ -193,16 +195,23 @@ impl Cluster {
     ) -> Result<Self, Error> {
         let registry = Arc::new(Registry::default());
         let lifecycle = Lifecycle::new(&config);
+        let board = Arc::new(Board::default());
         #[cfg(feature = "cluster-http")]
         let http = match &config.http {
-            Some(address) => {
-                Some(super::http::Routes::bind(address, Arc::clone(&registry), lifecycle.clone()).await?)
-            }
+            Some(address) => Some(
+                super::http::Routes::bind(
+                    address,
+                    Arc::clone(&registry),
+                    lifecycle.clone(),
+                    Arc::clone(&board),
+                )
+                .await?,
+            ),
             None => None,
         };
         #[cfg(not(feature = "cluster-http"))]
         let http = None;
-        Ok(Self::spawn(config, registry, lifecycle, resources, endpoint, http))
+        Ok(Self::spawn(config, registry, lifecycle, board, resources, endpoint, http))
     }
 
     /// It is not async, so that the node's task is compiled in this crate and not in each that starts a node.
@@ -210,6 +219,7 @@ impl Cluster {
         config: Config,
         registry: Arc<Registry>,
         lifecycle: Lifecycle,
+        board: Arc<Board>,
         resources: Resources,
         endpoint: Option<Arc<Endpoint>>,
         http: Option<(Task, std::net::SocketAddr)>,
@@ -217,14 +227,25 @@ impl Cluster {
         let node = resources.transport.local().node;
         let address = resources.transport.advertised_address();
         let (routes, http_address) = http.unzip();
+        let config = Arc::new(config);
+        let handles = Arc::<Handles>::default();
+        let reporter = Reporter::new(
+            Arc::clone(&config),
+            Arc::clone(&registry),
+            Arc::clone(&handles),
+            lifecycle.clone(),
+            address.clone(),
+        );
         let supervisor = Supervisor {
             registry: Arc::clone(&registry),
-            handles: Arc::default(),
+            handles,
             lifecycle: lifecycle.clone(),
             publisher: Publisher::new(Status::default()),
             resources: Arc::new(resources),
             endpoint,
             routes,
+            board: Arc::clone(&board),
+            reporter: Arc::new(reporter),
         };
         #[cfg(feature = "metrics")]
         crate::telemetry::describe();
@@ -232,7 +253,8 @@ impl Cluster {
         super::disk_gauges::spawn(node, config.directory.clone(), lifecycle.clone());
         tracing::info!(cluster = config.name, %node, address, directory = %config.directory.display(), "started the node");
         Self {
-            config: Arc::new(config),
+            config,
+            board,
             registry,
             handles: Arc::clone(&supervisor.handles),
             own_handlers: calls::own_handlers(),

@@ -7,6 +7,7 @@ use quorate_core::{InvalidConfig, NodeId};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::error::BoxError;
+use super::manifest::ManifestWriter;
 use super::node::blocking;
 use super::service::{History, Service};
 use super::{Cluster, Error};
@@ -52,7 +53,7 @@ impl Cluster {
     }
 
     /// Writes a backup of each service into `folder`, as `SERVICE.backup`. Each file has all writes that were acknowledged
-    /// before the call. The folder is created if it is missing.
+    /// before the call. The folder is created if it is missing. It also gets `manifest.json`, which lists the files.
     ///
     /// To restore the cluster, copy the folder into one node's empty directory under the name `restore`, and start all nodes
     /// with [`await_restore`](super::Config::await_restore).
@@ -66,14 +67,16 @@ impl Cluster {
     /// [`Error::Task`] if a service has no majority, or its file exists or cannot be written.
     pub async fn back_up(&self, folder: impl AsRef<Path>) -> Result<(), Error> {
         let folder = folder.as_ref();
+        let mut manifest = ManifestWriter::new(self.config.wall_clock.now());
         for (name, service) in self.registry.all_services()? {
             let path = folder.to_owned();
             let created = blocking(move || std::fs::create_dir_all(path)).await?;
             created.map_err(|error| Error::task("back up", &name, error))?;
-            let written = service.back_up(&folder.join(format!("{name}.backup")), History::Included).await;
-            written.map_err(|error| Error::task("back up", &name, error))?;
+            manifest
+                .back_up(&name, &*service, &folder.join(format!("{name}.backup")), History::Included)
+                .await?;
         }
-        Ok(())
+        manifest.write(folder).await
     }
 
     /// Reads all of this node's data now, and checks its checksums. The node keeps serving. It is cancel safe.

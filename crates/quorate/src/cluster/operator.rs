@@ -7,7 +7,7 @@ use bytes::Bytes;
 use quorate_core::NodeId;
 use quorate_driver::network::Network;
 use quorate_raft::client::operator::{
-    Description, PROTOCOL, Removal, Request, ServiceDescription, StopVerdict, decode, encode,
+    Description, PROTOCOL, Reclaimed, Removal, Request, ServiceDescription, StopVerdict, decode, encode,
 };
 use quorate_transport::{Body, CallError, Incoming, Message, Status, StatusCode, Transport};
 
@@ -15,15 +15,19 @@ use super::ServiceStatus;
 use super::error::BoxError;
 use super::lifecycle::{Lifecycle, Urgency};
 use super::registry::Registry;
+use super::status::{Board, Reporter};
 
 /// Answers operators until the result is dropped.
 pub(super) fn serve(
     transport: &Arc<dyn Transport>,
     registry: Arc<Registry>,
     lifecycle: Lifecycle,
+    board: Arc<Board>,
+    reporter: Arc<Reporter>,
 ) -> Option<Network> {
     let node = transport.local().node;
-    let server = Arc::new(Server { node, registry, lifecycle, transport: Arc::downgrade(transport) });
+    let server =
+        Arc::new(Server { node, registry, lifecycle, board, reporter, transport: Arc::downgrade(transport) });
     let on_message = |_, _| Err("it takes no one-way message");
     let on_call = move |_, call| Ok(Arc::clone(&server).answer(call));
     let network = Network::serve_clients(Arc::clone(transport), PROTOCOL, on_message, on_call);
@@ -35,6 +39,8 @@ struct Server {
     node: NodeId,
     registry: Arc<Registry>,
     lifecycle: Lifecycle,
+    board: Arc<Board>,
+    reporter: Arc<Reporter>,
     /// The transport owns the callback that owns this.
     transport: Weak<dyn Transport>,
 }
@@ -54,13 +60,23 @@ impl Server {
 
     async fn run(&self, request: &Request, deadline: Option<Duration>) -> Result<Bytes, Status> {
         match request {
-            Request::Describe => encode(&self.describe()),
-            Request::ReserveStop { node, .. } if *node != self.node.get() => {
+            Request::Describe => encode(&describe(&self.registry)),
+            Request::Report => encode(&self.reporter.report().await),
+            Request::Status => encode(&&*self.board.current().await.ok_or_else(stopping)?),
+            Request::ReserveStop { node, .. } | Request::ReclaimSpace { node, .. }
+                if *node != self.node.get() =>
+            {
                 self.pass_on(NodeId::new(*node), request, deadline).await
             }
             Request::ReserveStop { millis, service, .. } => {
                 let answer = self.reserve_stop(service.as_deref(), Duration::from_millis(*millis)).await;
                 encode(&StopVerdict { refusal: answer.err() })
+            }
+            Request::ReclaimSpace { service, .. } => {
+                let bytes_before = self.reporter.disk_used_bytes().await;
+                let reclaimed = self.reclaim_space(service.as_deref()).await;
+                reclaimed.map_err(|error| Status::new(StatusCode::Failed, error.to_string()))?;
+                encode(&Reclaimed { bytes_before, bytes_after: self.reporter.disk_used_bytes().await })
             }
             Request::RemoveNode { node } => {
                 let node = NodeId::new(*node);
@@ -80,26 +96,16 @@ impl Server {
         }
     }
 
-    fn describe(&self) -> Description {
-        // A service that starts during this call must be in one of the two lists.
-        let unstarted = self.registry.unstarted();
-        let layouts = self.registry.layouts();
-        let describe = |ServiceStatus { name, health }| {
-            Some(ServiceDescription {
-                kind: layouts.get(&name)?.kind.name.to_owned(),
-                is_required: self.registry.is_required(&name),
-                problem: health.err().map(|why| why.to_string()),
-                name,
-            })
-        };
-        let mut services = Vec::from_iter(self.registry.status().services.into_iter().filter_map(describe));
-        services.extend(unstarted.into_iter().map(|(name, kind)| ServiceDescription {
-            name,
-            kind: kind.name.to_owned(),
-            is_required: true,
-            problem: Some(UNSTARTED.to_owned()),
-        }));
-        Description { services }
+    async fn reclaim_space(&self, only: Option<&str>) -> Result<(), BoxError> {
+        let mut services = self.registry.all_services()?;
+        services.retain(|name, _| only.is_none_or(|only| only == name));
+        if services.is_empty() {
+            return Err("it does not run that service, or is adding or removing it".into());
+        }
+        for (name, service) in services {
+            service.reclaim_space().await.map_err(|error| format!("{name}: {error}"))?;
+        }
+        Ok(())
     }
 
     async fn reserve_stop(&self, service: Option<&str>, time: Duration) -> Result<(), String> {
@@ -150,6 +156,28 @@ impl Server {
             error => Status::new(StatusCode::Failed, format!("node {node} does not answer: {error}")),
         })
     }
+}
+
+pub(super) fn describe(registry: &Registry) -> Description {
+    // A service that starts during this call must be in one of the two lists.
+    let unstarted = registry.unstarted();
+    let layouts = registry.layouts();
+    let describe = |ServiceStatus { name, health }| {
+        Some(ServiceDescription {
+            kind: layouts.get(&name)?.kind.name.to_owned(),
+            is_required: registry.is_required(&name),
+            problem: health.err().map(|why| why.to_string()),
+            name,
+        })
+    };
+    let mut services = Vec::from_iter(registry.status().services.into_iter().filter_map(describe));
+    services.extend(unstarted.into_iter().map(|(name, kind)| ServiceDescription {
+        name,
+        kind: kind.name.to_owned(),
+        is_required: true,
+        problem: Some(UNSTARTED.to_owned()),
+    }));
+    Description { services }
 }
 
 fn stopping() -> Status {

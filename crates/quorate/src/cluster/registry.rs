@@ -211,6 +211,11 @@ impl Registry {
         unstarted
     }
 
+    /// The service with this name, once it has started.
+    pub(super) fn service(&self, name: &str) -> Option<Arc<dyn Service>> {
+        self.lock().entries.get(name)?.service.clone()
+    }
+
     pub(super) fn is_required(&self, name: &str) -> bool {
         self.lock().entries.get(name).is_some_and(Entry::is_required)
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use quorate_core::NodeId;
 use quorate_driver::handle::{Stop, Unhealthy, UnsafeToStop};
+use quorate_raft::client::operator::report::ReplicaReport;
 
 use super::Disagreement;
 use super::error::BoxError;
@@ -39,6 +40,9 @@ pub(super) trait Service: Send + Sync {
     /// The members that this node knows, which may include itself. It needs no majority.
     async fn members(&self) -> Result<Vec<NodeId>, BoxError>;
 
+    /// This node's part of the cluster's status. It sends no message, and names no key or value.
+    async fn report(&self) -> Result<ReplicaReport, BoxError>;
+
     /// The settings on which the service has found other nodes to differ.
     fn disagreements(&self) -> Vec<Disagreement> {
         Vec::new()
@@ -71,6 +75,11 @@ pub(super) trait Service: Send + Sync {
 
     /// Reads the files that the service has beside the node's log, and checks their checksums.
     async fn verify(&self) -> Result<(), BoxError>;
+
+    /// Returns the disk space that this node's part no longer needs. A kind that only reuses its space does nothing.
+    async fn reclaim_space(&self) -> Result<(), BoxError> {
+        Ok(())
+    }
 }
 
 /// Whether a backup has the history of a key-value store.

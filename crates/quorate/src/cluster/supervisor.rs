@@ -12,6 +12,7 @@ use super::handles::Handles;
 use super::lifecycle::{Lifecycle, StopOnDrop, Urgency};
 use super::node::{Resources, blocking};
 use super::registry::Registry;
+use super::status::{Board, Reporter};
 use super::{Error, Event, ServiceStatus, Status, operator, stopping};
 
 pub(super) struct Supervisor {
@@ -22,14 +23,21 @@ pub(super) struct Supervisor {
     pub(super) resources: Arc<Resources>,
     pub(super) endpoint: Option<Arc<Endpoint>>,
     pub(super) routes: Option<Task>,
+    pub(super) board: Arc<Board>,
+    pub(super) reporter: Arc<Reporter>,
 }
 
 impl Supervisor {
     pub(super) async fn run(self, shutdown: ShutdownSignal) -> Result<(), Error> {
         let _stop_on_drop = StopOnDrop(self.lifecycle.clone());
         let answers = stopping::answer_peers(&*self.resources.transport, self.lifecycle.clone());
-        let operators =
-            operator::serve(&self.resources.transport, Arc::clone(&self.registry), self.lifecycle.clone());
+        let operators = operator::serve(
+            &self.resources.transport,
+            Arc::clone(&self.registry),
+            self.lifecycle.clone(),
+            Arc::clone(&self.board),
+            Arc::clone(&self.reporter),
+        );
         // The jobs move as soon as a stop begins, while the application drains.
         let hand_jobs_over = async {
             self.lifecycle.requested(Urgency::Planned).await;
@@ -40,6 +48,7 @@ impl Supervisor {
             biased;
             failed = self.watch_services(&shutdown) => failed,
             never = hand_jobs_over => never,
+            never = self.board.serve(&self.reporter, &*self.resources.transport) => match never {},
         };
 
         self.lifecycle.set_closing();
@@ -88,6 +97,7 @@ impl Supervisor {
                 }
                 log.report(service);
             }
+            self.reporter.observe(&status);
             self.publisher.set_status(status.clone());
             let has_stopped =
                 |service: &&ServiceStatus| service.health.as_ref().is_err_and(Unhealthy::is_stopped);

@@ -5,6 +5,10 @@
 
 #[cfg(test)]
 mod frozen;
+mod group;
+pub mod manifest;
+pub mod report;
+pub mod status;
 
 use bytes::Bytes;
 use quorate_transport::{Access, ProtocolId, Status, StatusCode};
@@ -27,15 +31,27 @@ pub enum Request {
     },
     /// One attempt to remove a stopped node from all services. It is answered with a [`Removal`].
     RemoveNode { node: u64 },
+    /// It is answered with a [`NodeReport`](report::NodeReport).
+    Report,
+    /// Has the node ask all nodes for their reports. It is answered with a [`ClusterStatus`](status::ClusterStatus) as JSON text.
+    Status,
+    /// Has `node` return its unused disk space. Any other node passes it on. It is answered with [`Reclaimed`].
+    ReclaimSpace {
+        node: u64,
+        /// `None` for all services.
+        service: Option<String>,
+    },
 }
 
 impl Request {
     /// What the caller's credential must allow.
     pub fn access(&self) -> Access {
         match self {
-            Self::Describe => Access::Read,
+            Self::Describe | Self::Report | Self::Status => Access::Read,
             // Even a check without a reservation costs the other nodes a disk sync.
-            Self::ReserveStop { .. } | Self::RemoveNode { .. } => Access::Administer,
+            Self::ReserveStop { .. } | Self::RemoveNode { .. } | Self::ReclaimSpace { .. } => {
+                Access::Administer
+            }
         }
     }
 }
@@ -67,6 +83,13 @@ pub struct Removal {
     pub was_member: bool,
     /// What a service waits for. The caller then repeats the request.
     pub obstacle: Option<String>,
+}
+
+/// The size of the node's directory, if it could be measured.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Reclaimed {
+    pub bytes_before: Option<u64>,
+    pub bytes_after: Option<u64>,
 }
 
 pub fn encode(message: &impl Serialize) -> Result<Bytes, Status> {

@@ -7,7 +7,7 @@
 mod any;
 mod batch;
 mod drops;
-mod framing;
+pub(super) mod framing;
 mod machine;
 mod migration;
 mod poison;

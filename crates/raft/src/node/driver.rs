@@ -258,6 +258,8 @@ impl Host for RaftHost {
                 drop(reply.send((cx.core().lineage(), cx.core().has_formed_cluster())))
             }
             #[cfg(feature = "typed")]
+            Request::Measures(reply) => drop(reply.send(cx.core().measures())),
+            #[cfg(feature = "typed")]
             Request::StampedTerm(reply) => self.queue_job(Job::StampedTerm(reply)),
             Request::Backup(history, job) => self.queue_job(Job::Backup(cx.core().lineage(), history, job)),
             Request::Seed(SeedRequest::Own(task, notice)) => {
@@ -363,7 +365,7 @@ impl Host for RaftHost {
             Request::Admin(_, reply) => drop(reply.send(Err(AdminError::NotRunning))),
             Request::Seed(SeedRequest::Own(task, _)) => task.abort(),
             #[cfg(feature = "typed")]
-            Request::Lineage(_) | Request::StampedTerm(_) => {}
+            Request::Lineage(_) | Request::Measures(_) | Request::StampedTerm(_) => {}
             Request::LocalMembers(_) | Request::Backup(..) | Request::Seed(_) => {}
         }
     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use quorate_core::NodeId;
 use quorate_partition::BoxError;
+use quorate_raft::client::operator::report::ReplicaReport;
 use quorate_raft::members::{Change, MemberRole, Members};
 use quorate_raft::status::Availability;
 use tokio::time::{Instant, sleep, timeout};
@@ -45,6 +46,11 @@ impl ManagedServer {
             let members = self.server()?.metadata.local_members().await?;
             Ok(members.nodes.iter().map(|member| member.id).collect())
         })
+    }
+
+    /// This node's part of the cluster's status. It sends no message.
+    pub fn report(&self) -> BoxFuture<'_, Result<ReplicaReport, BoxError>> {
+        Box::pin(async { self.server()?.overview().await })
     }
 
     /// The nodes whose `size` differs from this node's, each with its value. A node with a fixed number of replicas records none.

@@ -11,6 +11,7 @@ use futures_util::future::BoxFuture;
 use quorate_core::NodeId;
 use quorate_driver::handle::{Handle, Publisher, Replicated, Unhealthy, UnsafeToStop};
 use quorate_partition::{BoxError, PartitionId};
+use quorate_raft::client::operator::report::ReplicaReport;
 use quorate_raft::error::AdminError;
 use quorate_raft::members::{Change, Members};
 use quorate_raft::recovery::Founding;
@@ -38,6 +39,7 @@ pub(super) trait AnyNode: Send + Sync {
     fn change_members(&self, change: Change) -> BoxFuture<'_, Result<Members, AdminError>>;
     fn transfer_leadership(&self, to: NodeId) -> BoxFuture<'_, Result<(), AdminError>>;
     fn snapshot(&self) -> BoxFuture<'_, Result<EntryId, AdminError>>;
+    fn report(&self) -> BoxFuture<'_, Result<ReplicaReport, AdminError>>;
     fn keep_replica(&self) -> BoxFuture<'_, Result<Members, AdminError>>;
     fn reserve_stop(&self, time: Duration) -> BoxFuture<'_, Result<(), UnsafeToStop>>;
     fn shutdown(&self) -> BoxFuture<'_, StopReason>;
@@ -155,6 +157,10 @@ impl<S: Shard> AnyNode for TypedNode<S> {
 
     fn snapshot(&self) -> BoxFuture<'_, Result<EntryId, AdminError>> {
         Box::pin(Node::snapshot(self))
+    }
+
+    fn report(&self) -> BoxFuture<'_, Result<ReplicaReport, AdminError>> {
+        Box::pin(Node::report(self))
     }
 
     fn reserve_stop(&self, time: Duration) -> BoxFuture<'_, Result<(), UnsafeToStop>> {

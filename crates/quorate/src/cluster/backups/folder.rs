@@ -5,11 +5,12 @@
 
 use std::fs;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use quorate_core::ClusterId;
 use quorate_core::internal::fs::rename_durably;
+use quorate_raft::client::operator::manifest::Manifest;
 
 use super::Backup;
 use crate::cluster::error::BoxError;
@@ -32,6 +33,12 @@ pub(super) struct Draft {
 impl Draft {
     pub(super) fn name(&self) -> &str {
         &self.name
+    }
+
+    /// Returns the folder that the manifest is for.
+    pub(super) fn add_manifest(&mut self) -> &Path {
+        self.files.push(Manifest::FILE.to_owned());
+        &self.path
     }
 
     pub(super) fn add_file(&mut self, service: &str) -> PathBuf {

@@ -26,7 +26,7 @@ impl Cluster {
         slot.keep(admin);
         let discovery = Discovery::new(server.client());
         let node = server.raft().clone();
-        self.add_group(slot, &node, server).await?;
+        self.add_group(slot, &node, server, None).await?;
         Ok(discovery)
     }
 }

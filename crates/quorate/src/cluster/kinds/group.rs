@@ -11,6 +11,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use quorate_core::NodeId;
 use quorate_driver::handle::{Replicated, Stop, Unhealthy, UnsafeToStop};
+use quorate_raft::client::operator::report::ReplicaReport;
 use quorate_raft::members::{Change, Member, MemberRole, Members};
 use quorate_raft::recovery::offline::backup_service;
 use quorate_raft::recovery::{Backup, RecoveryError};
@@ -44,6 +45,16 @@ impl AdmittedGroup<'_> {
 pub(super) trait GroupServer: Replicated + 'static {
     /// As [`Service::drain`].
     fn drain_clients(&self) -> impl Future<Output = ()> + Send;
+
+    /// Adds what only the state machine knows to the group's report.
+    fn complete_report(&self, _report: &mut ReplicaReport) -> impl Future<Output = ()> + Send {
+        async {}
+    }
+
+    /// Shrinks the state machine's own files, after the log has been compacted.
+    fn shrink_files(&self) -> impl Future<Output = Result<(), BoxError>> + Send {
+        async { Ok(()) }
+    }
 }
 
 impl Cluster {
@@ -77,18 +88,20 @@ impl Cluster {
         .boxed()
     }
 
-    /// Records a started group.
+    /// Records a started group. It has a `declared_version` if its state machine is the application's own.
     pub(super) async fn add_group<S: StateMachine>(
         &self,
         slot: Slot<'_>,
         node: &Node<S>,
         server: impl GroupServer,
+        declared_version: Option<u32>,
     ) -> Result<(), Error> {
         node.name_service(slot.name());
         #[cfg(feature = "resilience-distributed")]
         let is_lasting = !self.config.adding.iter().chain(&self.config.removing).any(|it| it == slot.name());
         let service = slot.name().to_owned();
-        slot.fill(Arc::new(Group { service, node: node.clone(), server, size: self.config.size })).await?;
+        let group = Group { service, node: node.clone(), server, size: self.config.size, declared_version };
+        slot.fill(Arc::new(group)).await?;
         self.handles.add_raft(node);
         #[cfg(feature = "resilience-distributed")]
         if is_lasting {
@@ -116,6 +129,7 @@ struct Group<S: StateMachine, H> {
     node: Node<S>,
     server: H,
     size: usize,
+    declared_version: Option<u32>,
 }
 
 impl<S: StateMachine, H> Group<S, H> {
@@ -146,6 +160,15 @@ impl<S: StateMachine, H: GroupServer> Service for Group<S, H> {
 
     async fn members(&self) -> Result<Vec<NodeId>, BoxError> {
         Ok(self.node.local_members().await?.nodes.iter().map(|member| member.id).collect())
+    }
+
+    async fn report(&self) -> Result<ReplicaReport, BoxError> {
+        let mut report = self.node.report().await?;
+        report.follows_size = true;
+        report.declared_version = self.declared_version;
+        // The state machine may be loading a snapshot, or waiting for the disk.
+        let _ = timeout(STATE_MACHINE_TIMEOUT, self.server.complete_report(&mut report)).await;
+        Ok(report)
     }
 
     fn disagreements(&self) -> Vec<Disagreement> {
@@ -206,6 +229,16 @@ impl<S: StateMachine, H: GroupServer> Service for Group<S, H> {
     async fn verify(&self) -> Result<(), BoxError> {
         Ok(self.node.verify_state().await?)
     }
+
+    async fn reclaim_space(&self) -> Result<(), BoxError> {
+        let members = self.node.members().await?;
+        // A node answers no call while it rewrites a file, so another node should lead.
+        if let Some(voter) = next_leader(&members, self.node.id()) {
+            self.node.transfer_leadership(voter).await?;
+        }
+        self.node.snapshot().await?;
+        self.server.shrink_files().await
+    }
 }
 
 /// Whether the group can keep a majority without the node: it has enough voters or a spare that answers, or the node has no vote.
@@ -240,6 +273,15 @@ fn removal(members: &Members, node: NodeId, size: usize) -> Result<Option<Change
     }
 }
 
+/// The most current of the other voters that answer, if the node leads.
+fn next_leader(members: &Members, node: NodeId) -> Option<NodeId> {
+    if members.leader != Some(node) {
+        return None;
+    }
+    let is_fit = |it: &&Member| it.id != node && it.role == MemberRole::Voter && it.lag.is_some();
+    members.nodes.iter().filter(is_fit).min_by_key(|voter| voter.lag).map(|voter| voter.id)
+}
+
 fn is_voter(members: &Members, node: NodeId) -> bool {
     members.voters().any(|voter| voter == node)
 }
@@ -253,4 +295,5 @@ fn best_spare(members: &Members) -> Option<NodeId> {
 /// The fewest voters that have a majority without one of them.
 const FAULT_TOLERANT_VOTERS_MIN: usize = 3;
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(2);
+const STATE_MACHINE_TIMEOUT: Duration = Duration::from_millis(250);
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);

@@ -3,9 +3,11 @@
 use std::sync::Arc;
 
 use quorate_kv::{Member, Store};
-use quorate_raft::client::ServerConfig;
+use quorate_raft::client::operator::report::ReplicaReport;
+use quorate_raft::client::{Consistency, ServerConfig};
 
 use super::group::{AdmittedGroup, GroupServer};
+use crate::cluster::error::BoxError;
 use crate::cluster::kind::Kind;
 use crate::cluster::node::blocking;
 use crate::cluster::{Cluster, Error};
@@ -44,7 +46,7 @@ impl Cluster {
         let server = ServerConfig::default().with_admin();
         let member = Member::start_with(config, log, Arc::clone(&resources.transport), store, server).await;
         let member = member.map_err(|error| slot.failed(error))?;
-        self.add_group(slot, member.node(), member.clone()).await?;
+        self.add_group(slot, member.node(), member.clone(), None).await?;
         self.handles.add_store(&member);
         Ok(member)
     }
@@ -53,5 +55,17 @@ impl Cluster {
 impl GroupServer for Member {
     async fn drain_clients(&self) {
         self.drain().await;
+    }
+
+    async fn complete_report(&self, report: &mut ReplicaReport) {
+        report.bytes = None;
+        if let Ok(usage) = self.with_consistency(Consistency::Local).usage().await {
+            report.bytes = Some(usage.bytes);
+            report.bytes_max = Some(usage.limits.bytes_max);
+        }
+    }
+
+    async fn shrink_files(&self) -> Result<(), BoxError> {
+        Ok(self.reclaim_space().await?)
     }
 }

@@ -5,6 +5,7 @@
 mod file;
 mod member;
 mod presence;
+mod report;
 mod settings;
 
 use std::sync::Arc;

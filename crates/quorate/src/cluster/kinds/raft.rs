@@ -88,13 +88,14 @@ impl Cluster {
         serve: fn(&Node<S>) -> Result<Server, StartError>,
     ) -> Result<Node<S>, Error> {
         require_strict(machine.schema())?;
+        let version = machine.application_version();
         let admitted = self.admit_group(name, Kind::RAFT).await?;
         let log = admitted.log();
         let AdmittedGroup { slot, resources, config } = admitted;
         let node = Node::start(config, log, machine, Arc::clone(&resources.transport)).await;
         let node = node.map_err(|error| slot.failed(error))?;
         let server = serve(&node).map_err(|error| slot.failed(error))?;
-        self.add_group(slot, &node, server).await?;
+        self.add_group(slot, &node, server, Some(version)).await?;
         Ok(node)
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use quorate_core::NodeId;
 use quorate_driver::handle::{Stop, Unhealthy, UnsafeToStop};
+use quorate_raft::client::operator::report::ReplicaReport;
 use quorate_sharded::internal::{Managed, ManagedServer};
 use quorate_sharded::{Server, Shard};
 use tokio::task::JoinSet;
@@ -124,6 +125,10 @@ impl<S: Shard> Service for Sharded<S> {
 
     async fn members(&self) -> Result<Vec<NodeId>, BoxError> {
         self.managed.members().await
+    }
+
+    async fn report(&self) -> Result<ReplicaReport, BoxError> {
+        self.managed.report().await
     }
 
     fn disagreements(&self) -> Vec<Disagreement> {

@@ -6,12 +6,42 @@ use proptest::prelude::*;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{Description, Removal, Request, ServiceDescription, StopVerdict, decode, encode};
+use super::report::{Fault, JobReport, MemberReport, NodeReport, ReplicaReport, ServiceReport, Work};
+use super::{Description, Reclaimed, Removal, Request, ServiceDescription, StopVerdict, decode, encode};
 
 fn line<T: Serialize + DeserializeOwned + PartialEq + Debug>(message: T) -> String {
     let bytes = encode(&message).unwrap();
     assert_eq!(decode::<T>(&bytes).unwrap(), message);
     format!("{}\n", bytes.escape_ascii())
+}
+
+fn report() -> NodeReport {
+    let replica = ReplicaReport {
+        fault: Some(Fault::Clock),
+        members: vec![MemberReport::default()],
+        work: vec![Work::counted("t", 1, Some(2), "bytes")],
+        ..ReplicaReport::default()
+    };
+    NodeReport {
+        services: vec![ServiceReport { replica: Some(replica), ..ServiceReport::default() }],
+        jobs: vec![JobReport::default()],
+        ..NodeReport::default()
+    }
+}
+
+#[test]
+fn a_report_of_a_later_release_is_read() {
+    #[derive(Serialize)]
+    enum LaterFault {
+        Overheated,
+    }
+    #[derive(Serialize)]
+    struct Later {
+        fault: Option<LaterFault>,
+        degrees: u32,
+    }
+    let bytes = encode(&Later { fault: Some(LaterFault::Overheated), degrees: 90 }).unwrap();
+    assert_eq!(decode::<ReplicaReport>(&bytes).unwrap().fault, Some(Fault::Other));
 }
 
 #[test]
@@ -29,11 +59,26 @@ fn requests_and_answers_are_frozen() {
         line(Description { services: vec![service] }),
         line(StopVerdict { refusal: Some("r".to_owned()) }),
         line(Removal { was_member: true, obstacle: Some("o".to_owned()) }),
+        line(Request::Report),
+        line(Request::Status),
+        line(Request::ReclaimSpace { node: 4, service: None }),
+        line(Reclaimed { bytes_before: Some(2), bytes_after: None }),
+        line(report()),
     ];
     assert_eq!(lines.concat(), include_str!("frozen.txt"));
 }
 
 proptest! {
+    #[test]
+    fn a_damaged_report_is_refused_or_is_another_report(at: prop::sample::Index, byte: u8) {
+        let mut bytes = encode(&report()).unwrap().to_vec();
+        let at = at.index(bytes.len());
+        bytes[at] = byte;
+        if let Ok(report) = decode::<NodeReport>(&bytes) {
+            prop_assert_eq!(decode::<NodeReport>(&encode(&report).unwrap()).unwrap(), report);
+        }
+    }
+
     #[test]
     fn a_request_is_read_only_whole_and_in_its_version(
         node: u64,

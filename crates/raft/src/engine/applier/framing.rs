@@ -51,6 +51,12 @@ pub(super) fn read_header(snapshot: &mut dyn Read) -> io::Result<Header> {
     Ok(Header { ledger, author, first: Vec::new() })
 }
 
+/// The application version to which a snapshot's state has been migrated.
+#[cfg(feature = "driver")]
+pub(crate) fn application_version_of(snapshot: &mut dyn Read) -> io::Result<u32> {
+    Ok(read_header(snapshot)?.ledger.application.unwrap_or(0))
+}
+
 /// Holds the first bytes back until it is known whether they need a header.
 struct Framed<'a> {
     out: &'a mut dyn Write,

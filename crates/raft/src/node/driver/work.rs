@@ -114,6 +114,8 @@ pub(crate) enum Request {
     /// Also whether this process has formed the cluster.
     #[cfg(feature = "typed")]
     Lineage(oneshot::Sender<(Vec<Instance>, bool)>),
+    #[cfg(feature = "typed")]
+    Measures(oneshot::Sender<crate::engine::measures::Measures>),
     /// The term of the last stamped entry that was applied.
     #[cfg(feature = "typed")]
     StampedTerm(oneshot::Sender<crate::types::entry::Term>),

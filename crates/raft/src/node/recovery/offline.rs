@@ -1,7 +1,7 @@
 //! What `quorate-admin` reads from a stopped node's storage and from backups. Any release may change these items.
 
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
 
 use quorate_core::{BootId, ClusterId, NodeId};
@@ -12,7 +12,7 @@ use super::stream::Chunks;
 pub use super::stream::restore_file;
 use super::{Backup, RecoveryError, configuration};
 use crate::engine::streams::Snapshots;
-use crate::engine::{ApplyError, recorded_poison};
+use crate::engine::{ApplyError, application_version_of, recorded_poison};
 use crate::storage::streams::SESSIONS_PREFIX;
 use crate::storage::{Recovered, Standing, Storage, StorageError};
 use crate::types::entry::{EntryId, Index, Term};
@@ -211,6 +211,16 @@ pub enum BackupFile {
 /// The service that a backup names. Call it on a file that [`verify_backup`] has found intact.
 pub fn backup_service(path: &Path) -> Result<Option<String>, RecoveryError> {
     Ok(Backup::decode(Chunks::open(path, &|_| ())?.read()?)?.service)
+}
+
+/// The application version of a backup's state. Call it on a file that [`verify_backup`] has found intact.
+pub fn backup_application_version(path: &Path) -> io::Result<u32> {
+    let head = Chunks::open(path, &|_| ()).and_then(|mut chunks| chunks.read()).map_err(io::Error::other)?;
+    let head_bytes = head.len();
+    let state_offset = head_bytes - Backup::decode(head).map_err(io::Error::other)?.data.len();
+    let mut file = File::open(path)?;
+    file.seek(SeekFrom::Start(state_offset as u64))?;
+    application_version_of(&mut file)
 }
 
 /// Reads a whole backup in bounded memory. `progress` gets the size of each piece.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use quorate_core::NodeId;
 use quorate_driver::handle::{Stop, Unhealthy, UnsafeToStop};
+use quorate_raft::client::operator::report::ReplicaReport;
 use quorate_replication::quorum::procedure::ProcedureError;
 use quorate_replication::quorum::{Member, Store, View};
 use quorate_transport::Transport;
@@ -90,6 +91,10 @@ impl Service for Leaderless {
 
     async fn members(&self) -> Result<Vec<NodeId>, BoxError> {
         Ok(self.store.view().nodes())
+    }
+
+    async fn report(&self) -> Result<ReplicaReport, BoxError> {
+        Ok(super::report::of(&self.store))
     }
 
     async fn can_outlast_stop(&self) -> bool {

@@ -39,6 +39,16 @@ impl Compaction {
         self.bytes_since = config.snapshot_after_bytes.min(u64::MAX / 2);
     }
 
+    /// The size of the database, or else of the snapshot and the later entries. A restart forgets a snapshot's size.
+    #[cfg(all(feature = "driver", feature = "typed"))]
+    pub(crate) fn state_bytes(&self, state: &State) -> Option<u64> {
+        if state.driver.is_on_disk {
+            return state.driver.database_bytes;
+        }
+        let snapshot_bytes = if state.log.snapshot().index == 0 { 0 } else { self.snapshot_bytes? };
+        Some(snapshot_bytes + self.bytes_since)
+    }
+
     pub(super) fn want_data(&mut self) {
         self.wants_data = self.snapshot_bytes.is_none();
     }

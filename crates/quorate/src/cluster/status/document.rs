@@ -1,0 +1,161 @@
+//! Puts a survey into the public form of the status.
+
+use std::collections::BTreeMap;
+use std::time::SystemTime;
+
+use quorate_raft::client::operator::report::{JobReport, JobResult};
+use quorate_raft::client::operator::status::{
+    ClusterStatus, Finding, JobStatus, NodeState, NodeStatus, ReplicaStatus, ServiceStatus, State, WorkStatus,
+};
+
+use super::assessment::{Assessment, Node, Service};
+use super::findings;
+use super::survey::{Answer, Survey};
+
+pub(super) fn of(survey: &Survey) -> ClusterStatus {
+    let assessment = Assessment::of(survey);
+    let findings = findings::of(&assessment);
+    let serving = assessment.required().filter(|service| service.serves).count();
+    let state = if serving == 0 || serving < assessment.required().count() {
+        State::Unavailable
+    } else if findings.iter().all(|finding| finding.warning) {
+        State::Healthy
+    } else {
+        State::Degraded
+    };
+    ClusterStatus {
+        cluster: survey.cluster.clone(),
+        state,
+        verdict: verdict(state, serving, findings.first()),
+        fault_tolerance: assessment.required().map(|service| service.fault_tolerance).min().unwrap_or(0),
+        next_step: findings.first().map(|finding| finding.next_step.clone()),
+        findings,
+        nodes: assessment.nodes.iter().map(|it| node(&assessment, it)).collect(),
+        services: assessment.services.iter().map(|it| service(&assessment, it)).collect(),
+        work: assessment.services.iter().flat_map(work).collect(),
+        jobs: jobs(survey),
+        backup_age_seconds: job_reports(survey)
+            .filter(|job| job.is_backup)
+            .filter_map(|job| job.success_age_seconds)
+            .min(),
+        seen_by: survey.viewer.to_string(),
+        time: humantime::format_rfc3339_seconds(survey.time.max(SystemTime::UNIX_EPOCH)).to_string(),
+    }
+}
+
+fn verdict(state: State, serving: usize, first: Option<&Finding>) -> String {
+    let opening = match state {
+        State::Healthy => "The cluster is healthy",
+        State::Degraded => "The cluster serves",
+        State::Unavailable if serving == 0 => "The cluster is unavailable",
+        State::Unavailable => "Some services are unavailable",
+    };
+    match first {
+        None => format!("{opening}."),
+        Some(finding) if state == State::Unavailable => format!("{opening}: {}.", finding.summary),
+        Some(finding) => format!("{opening}, but {}.", finding.summary),
+    }
+}
+
+fn node(assessment: &Assessment<'_>, node: &Node<'_>) -> NodeStatus {
+    let report = node.report;
+    let reason = match assessment.survey.peers.get(&node.id).map(|peer| &peer.answer) {
+        Some(Answer::Silence(reason)) => Some(reason.clone()),
+        _ => None,
+    };
+    let release = match node.state {
+        NodeState::Unknown => Some("0.1.4 or earlier".to_owned()),
+        _ => report.map(|report| report.release.clone()),
+    };
+    NodeStatus {
+        id: node.id.to_string(),
+        address: node.address.cloned(),
+        state: node.state,
+        reason,
+        zone: report.and_then(|report| report.zone.clone()),
+        release,
+        application_version: node.application_version(),
+        uptime_seconds: report.map(|report| report.uptime_seconds),
+        disk_used_bytes: report.and_then(|report| report.disk_used_bytes),
+        disk_free_bytes: report.and_then(|report| report.disk_free_bytes),
+        safe_to_stop: node.state.answers().then(|| assessment.is_safe_to_stop(node.id)),
+    }
+}
+
+fn service(assessment: &Assessment<'_>, service: &Service<'_>) -> ServiceStatus {
+    ServiceStatus {
+        name: service.name.to_owned(),
+        kind: service.kind.to_owned(),
+        required: service.is_required,
+        state: service.state(),
+        fault_tolerance: service.fault_tolerance,
+        committed_version: service.committed_version(),
+        replicas: assessment.nodes.iter().map(|node| replica(service, node)).collect(),
+    }
+}
+
+fn replica(service: &Service<'_>, node: &Node<'_>) -> ReplicaStatus {
+    let report = service.reports.get(&node.id);
+    let own = report.and_then(|report| report.replica.as_ref());
+    let member = service.members.iter().find(|member| member.id == node.id);
+    // What each node, including the leaders, has in its list about this node.
+    let listed = || service.replicas().flat_map(|(_, it)| &it.members).filter(|member| member.id == node.id);
+    let role = match own {
+        Some(own) if own.is_leader && service.serves => Some("leader".to_owned()),
+        _ => member.map(|member| member.role.clone()),
+    };
+    let reason = match report {
+        Some(report) => report.problem.clone(),
+        None => node.report.map(|_| "the node has not started this service".to_owned()),
+    };
+    let own_lag = own.filter(|own| !own.members.is_empty()).and_then(|own| own.lag);
+    let led_bytes = listed().filter_map(|member| member.led_bytes).reduce(u64::saturating_add);
+    ReplicaStatus {
+        node: node.id.to_string(),
+        role,
+        healthy: node.report.map(|_| reason.is_none()),
+        reason,
+        lag: listed().filter_map(|member| member.lag).chain(own_lag).max(),
+        bytes: own.and_then(|own| own.bytes.or(led_bytes)),
+        committed_version: own.and_then(|own| own.committed_version),
+    }
+}
+
+fn work(service: &Service<'_>) -> Vec<WorkStatus> {
+    let mut all = Vec::new();
+    for (id, replica) in service.replicas() {
+        for work in &replica.work {
+            all.push(WorkStatus {
+                node: id.to_string(),
+                service: service.name.to_owned(),
+                work: work.clone(),
+            });
+        }
+    }
+    all
+}
+
+fn job_reports(survey: &Survey) -> impl Iterator<Item = &JobReport> {
+    survey.reports().flat_map(|(_, report)| &report.jobs)
+}
+
+fn jobs(survey: &Survey) -> Vec<JobStatus> {
+    let mut jobs = BTreeMap::new();
+    for (id, node) in survey.reports() {
+        for report in &node.jobs {
+            let job = jobs.entry(&report.name).or_insert_with(|| JobStatus {
+                name: report.name.clone(),
+                node: None,
+                result: JobResult::None,
+                success_age_seconds: None,
+            });
+            if report.is_held {
+                job.node = Some(id.to_string());
+            }
+            job.result = job.result.min(report.result);
+            job.success_age_seconds =
+                job.success_age_seconds.into_iter().chain(report.success_age_seconds).min();
+        }
+    }
+    jobs.into_values().collect()
+}

@@ -1,0 +1,211 @@
+//! What keeps the cluster from full health.
+
+use quorate_raft::client::operator::report::Fault;
+use quorate_raft::client::operator::status::NodeState;
+
+use super::{Cause, Draft, SERVICES, name_nodes};
+use crate::cluster::status::assessment::{Assessment, Node, Service};
+
+pub(super) fn of(assessment: &Assessment<'_>) -> Vec<Draft> {
+    let mut drafts = Vec::from_iter(assessment.nodes.iter().filter_map(|node| of_node(assessment, node)));
+    for service in assessment.required() {
+        let of_service = [outage(assessment, service), dispute(service), resizing(assessment, service)];
+        let of_replicas = assessment.nodes.iter().map(|node| of_replica(service, node));
+        drafts
+            .extend(of_service.into_iter().chain(of_replicas).flatten().map(|draft| draft.of(service.name)));
+    }
+    // The advice for one missing node needs a majority, and would do harm without one.
+    let outages =
+        drafts.iter().filter(|draft| matches!(draft.cause, Cause::MajorityLost | Cause::NoMajority));
+    let missing = Vec::from_iter(outages.flat_map(|outage| outage.nodes.clone()));
+    drafts.retain(|draft| {
+        !matches!(draft.cause, Cause::NodeUnreachable | Cause::NodeReplaced)
+            || !missing.contains(&draft.nodes[0])
+    });
+    // Any other problem explains a missing reserve.
+    if drafts.iter().all(|draft| draft.is_warning) {
+        for service in assessment.required().filter(|it| it.fault_tolerance < it.full_tolerance()) {
+            let summary = format!("not all members of {SERVICES} are known to keep up yet");
+            let next_step = "Wait, and stop no node. If this lasts, check the connections between all nodes.";
+            drafts.push(Draft::problem(Cause::Recovering, summary, next_step).of(service.name));
+        }
+    }
+    drafts
+}
+
+fn of_node(assessment: &Assessment<'_>, node: &Node<'_>) -> Option<Draft> {
+    let label = node.label();
+    let id = node.id;
+    let draft = match node.state {
+        NodeState::Unreachable => Draft::problem(
+            Cause::NodeUnreachable,
+            format!("node {label} does not answer"),
+            format!(
+                "Start node {label}, or repair its network. If its disk is lost, start a new node on an empty directory, and run \
+                 `quorate-admin remove-node {id}`."
+            ),
+        ),
+        NodeState::Replaced => Draft {
+            is_warning: assessment.required().all(|service| !service.has_voter(id)),
+            ..Draft::problem(
+                Cause::NodeReplaced,
+                format!("a new node has the address {label}, and the former node {id} is still a member"),
+                format!(
+                    "Run `quorate-admin remove-node {id}`, or wait until the autopilot removes that node."
+                ),
+            )
+        },
+        NodeState::Stopping => Draft::problem(
+            Cause::NodeStopping,
+            format!("node {label} is stopping"),
+            format!("Stop no other node until node {label} is ready again, or has been removed."),
+        ),
+        NodeState::NotReady if assessment.required().next().is_none() => Draft::problem(
+            Cause::Starting,
+            format!("node {label} has started no service"),
+            "Wait. If this lasts, read that node's log.",
+        ),
+        _ => return None,
+    };
+    Some(draft.on([id]))
+}
+
+/// Why a service cannot answer calls.
+fn outage(assessment: &Assessment<'_>, service: &Service<'_>) -> Option<Draft> {
+    if service.serves {
+        return None;
+    }
+    let is_restoring =
+        |id: u64, fault: Option<Fault>| fault == Some(Fault::Restoring) && !service.is_healthy_on(id);
+    if service.replicas().any(|(id, replica)| is_restoring(id, replica.fault)) {
+        return Some(restoring());
+    }
+    if service.members.is_empty() {
+        let summary = format!("no node that answers has joined {SERVICES}");
+        let next_step = "Start all nodes in the seed. Each node's reason says what it waits for.";
+        return Some(Draft::problem(Cause::Forming, summary, next_step));
+    }
+
+    let is_empty = |id: u64| service.replicas().any(|(other, it)| other == id && it.members.is_empty());
+    let is_lost = |id: &u64| assessment.node(*id).state == NodeState::Replaced || is_empty(*id);
+    let lost = Vec::from_iter(service.voters().filter(is_lost));
+    let is_missing = |id: &u64| is_lost(id) || !assessment.node(*id).state.answers();
+    let missing = Vec::from_iter(service.voters().filter(is_missing));
+    let fatal_count = service.copies - service.copies / 2;
+    Some(if lost.len() >= fatal_count {
+        let nodes = name_nodes(assessment, &lost);
+        let summary =
+            format!("the majority of {SERVICES} is lost, because {nodes} came back without the old data");
+        let next_step = "If the old disks exist, start the nodes on those. Otherwise erase nothing, and follow \"Recover from a lost \
+                         majority\" in the runbook, which uses `quorate-admin recover`.";
+        Draft::problem(Cause::MajorityLost, summary, next_step).on(lost)
+    } else if missing.len() >= fatal_count {
+        let nodes = name_nodes(assessment, &missing);
+        let summary = format!("there is no majority for {SERVICES} without {nodes}");
+        let next_step = format!(
+            "Start {nodes} on the same disks, or repair the network. Only if the disks are lost, follow \"Recover from a lost \
+             majority\" in the runbook."
+        );
+        Draft::problem(Cause::NoMajority, summary, next_step).on(missing)
+    } else {
+        let summary = format!("enough nodes answer, but they form no working majority for {SERVICES}");
+        let next_step = "Wait a few seconds for an election. If this lasts, follow each node's reason.";
+        Draft::problem(Cause::NoLeader, summary, next_step)
+    })
+}
+
+/// Why a service is unhealthy on one node.
+fn of_replica(service: &Service<'_>, node: &Node<'_>) -> Option<Draft> {
+    if node.state != NodeState::NotReady || service.is_healthy_on(node.id) {
+        return None;
+    }
+    let label = node.label();
+    let report = service.reports.get(&node.id);
+    let reason = report.and_then(|report| report.problem.as_deref()).unwrap_or_default();
+    let draft = match report.and_then(|report| report.replica.as_ref()).map(|replica| replica.fault) {
+        Some(Some(Fault::DiskStalled)) => Draft::problem(
+            Cause::DiskStalled,
+            format!("the disk of node {label} has stalled"),
+            format!("Check the disk of node {label}. If it has failed, replace the node."),
+        ),
+        Some(Some(Fault::Damaged)) => Draft::problem(
+            Cause::Damaged,
+            format!("node {label} has damaged or diverged data of {SERVICES}"),
+            "Stop no other node while the peers rebuild that data. If this lasts, follow the node's reason.",
+        ),
+        Some(Some(Fault::Clock)) => Draft::problem(
+            Cause::WrongClock,
+            format!("the clock of node {label} differs from the other nodes' clocks"),
+            format!("Correct the clock of node {label}."),
+        ),
+        Some(Some(Fault::FailedMigration)) => Draft::problem(
+            Cause::MigrationFailed,
+            format!("the migration of {SERVICES} has failed on node {label}"),
+            format!("Upgrade no further node, and start the older program on node {label}."),
+        ),
+        None => Draft::problem(
+            Cause::Starting,
+            format!("node {label} has not started {SERVICES}"),
+            "Wait. If this lasts, read that node's reason and its log.",
+        ),
+        // The outage is the cause of the rest.
+        Some(_) if !service.serves => return None,
+        Some(Some(Fault::Restoring)) => return Some(restoring()),
+        Some(Some(Fault::CatchingUp)) => Draft::problem(
+            Cause::CatchingUp,
+            format!("node {label} is catching up on {SERVICES}"),
+            format!("Wait until node {label} is ready, and stop no other node meanwhile."),
+        ),
+        Some(Some(Fault::Rejoining)) => Draft::problem(
+            Cause::Starting,
+            format!("node {label} has not rejoined {SERVICES} since its start"),
+            format!("Wait. If this lasts, follow that node's reason: {reason}."),
+        ),
+        Some(Some(Fault::Other) | None) => Draft::problem(
+            Cause::Unhealthy,
+            format!("node {label} cannot serve {SERVICES}"),
+            format!("Follow that node's reason: {reason}."),
+        ),
+    };
+    Some(draft.on([node.id]))
+}
+
+fn restoring() -> Draft {
+    let next_step = "Wait. If this lasts, check that all nodes run, and that one of them has the backup in its folder `restore`.";
+    Draft::problem(Cause::Restoring, format!("the restore of {SERVICES} has not finished"), next_step)
+}
+
+fn dispute(service: &Service<'_>) -> Option<Draft> {
+    // The nodes must stay ready while the fix is rolled out, so a deployment must not wait for its end.
+    service.replicas().any(|(_, replica)| replica.is_disputed).then(|| {
+        let summary = format!("the replicas of {SERVICES} differ, and no majority has the same state");
+        Draft::warning(Cause::Disputed, summary, "Follow \"End a dispute\" in the runbook.")
+    })
+}
+
+fn resizing(assessment: &Assessment<'_>, service: &Service<'_>) -> Option<Draft> {
+    // A member that is down or behind is the cause of the change, or holds it up.
+    let has_failed = |id: u64| assessment.node(id).state != NodeState::Unknown && !service.is_healthy_on(id);
+    if !service.serves || service.members.iter().any(|member| has_failed(member.id)) {
+        return None;
+    }
+    if service.members.iter().any(|member| member.is_changing) {
+        let summary = format!("the members of {SERVICES} are changing");
+        return Some(Draft::problem(Cause::Resizing, summary, "Wait, and keep all nodes running."));
+    }
+    // The voters follow `size` only once all nodes have the same.
+    let mut sizes = assessment.nodes.iter().map(|node| node.report.map(|report| report.size));
+    let size = sizes.next()??;
+    let follows_size =
+        sizes.all(|other| other == Some(size)) && service.replicas().any(|(_, it)| it.follows_size);
+    (follows_size && service.copies != size).then(|| {
+        let summary =
+            format!("the number of voters of {SERVICES} is {}, and `size` is {size}", service.copies);
+        let next_step = if assessment.nodes.len() < size {
+            "Start more nodes, or restart all nodes with a lower `size`."
+        } else {
+            "Wait for the autopilot, and keep all nodes running."
+        };
+        Draft::problem(Cause::Resizing, summary, next_step)
+    })
+}

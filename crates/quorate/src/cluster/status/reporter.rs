@@ -1,0 +1,183 @@
+//! What this node says about itself. A stalled disk or a busy service leaves a gap in the report, and does not hold it up.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::Metadata;
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use futures_util::future::{join, join_all};
+use quorate_raft::client::operator::ServiceDescription;
+use quorate_raft::client::operator::report::{Fault, NodeReport, ServiceReport};
+use tokio::time::{Instant, timeout};
+
+use crate::cluster::handles::Handles;
+use crate::cluster::kind::Kind;
+use crate::cluster::lifecycle::Lifecycle;
+use crate::cluster::node::blocking;
+use crate::cluster::operator::describe;
+use crate::cluster::registry::Registry;
+use crate::cluster::{Config, Status};
+
+pub(in crate::cluster) struct Reporter {
+    pub(super) config: Arc<Config>,
+    registry: Arc<Registry>,
+    #[cfg_attr(not(feature = "kv-redb"), expect(dead_code, reason = "jobs need a store"))]
+    handles: Arc<Handles>,
+    lifecycle: Lifecycle,
+    address: Option<String>,
+    started: Instant,
+    /// The services that have been healthy in this process. `await_restore` stays on after a restore, so it does not tell.
+    were_healthy: Mutex<BTreeSet<String>>,
+    /// A stalled disk must hold one thread, and not one for each report.
+    measuring: Arc<tokio::sync::Mutex<()>>,
+}
+
+#[derive(Default)]
+struct Disk {
+    used_bytes: Option<u64>,
+    free_bytes: Option<u64>,
+    /// The size of each file or folder in the node's directory.
+    entries: BTreeMap<String, u64>,
+}
+
+impl Reporter {
+    pub(in crate::cluster) fn new(
+        config: Arc<Config>,
+        registry: Arc<Registry>,
+        handles: Arc<Handles>,
+        lifecycle: Lifecycle,
+        address: Option<String>,
+    ) -> Self {
+        let started = Instant::now();
+        Self {
+            config,
+            registry,
+            handles,
+            lifecycle,
+            address,
+            started,
+            were_healthy: Mutex::default(),
+            measuring: Arc::default(),
+        }
+    }
+
+    /// Notes the end of each service's start or restore.
+    pub(in crate::cluster) fn observe(&self, status: &Status) {
+        let mut were_healthy = self.were_healthy.lock().unwrap_or_else(PoisonError::into_inner);
+        for service in &status.services {
+            if service.health.is_ok() && !were_healthy.contains(&service.name) {
+                were_healthy.insert(service.name.clone());
+            }
+        }
+    }
+
+    pub(in crate::cluster) async fn report(&self) -> NodeReport {
+        let services = describe(&self.registry).services.into_iter().map(|service| self.service(service));
+        let (mut services, disk) = join(join_all(services), self.disk()).await;
+        for service in services.iter_mut().filter(|service| service.kind == Kind::QUORUM.name) {
+            if let Some(replica) = &mut service.replica {
+                replica.bytes = disk.entries.get(&format!("{}.quorum.redb", service.name)).copied();
+            }
+        }
+        NodeReport {
+            address: self.address.clone(),
+            zone: self.config.zone.clone(),
+            release: env!("CARGO_PKG_VERSION").to_owned(),
+            size: self.config.size,
+            uptime_seconds: self.started.elapsed().as_secs(),
+            disk_used_bytes: disk.used_bytes,
+            disk_free_bytes: disk.free_bytes,
+            is_stopping: self.lifecycle.is_stopping(),
+            services,
+            #[cfg(feature = "kv-redb")]
+            jobs: super::jobs::reports(&self.handles, self.config.wall_clock.now()),
+            #[cfg(not(feature = "kv-redb"))]
+            jobs: Vec::new(),
+        }
+    }
+
+    pub(in crate::cluster) async fn disk_used_bytes(&self) -> Option<u64> {
+        self.disk().await.used_bytes
+    }
+
+    async fn service(&self, description: ServiceDescription) -> ServiceReport {
+        let ServiceDescription { name, kind, is_required, problem } = description;
+        let mut replica = match self.registry.service(&name) {
+            Some(service) => timeout(PART_TIMEOUT, service.report()).await.ok().and_then(Result::ok),
+            None => None,
+        };
+        let was_healthy = self.were_healthy.lock().unwrap_or_else(PoisonError::into_inner).contains(&name);
+        if let (Some(replica), false) = (&mut replica, was_healthy) {
+            replica.fault = match replica.fault {
+                None | Some(Fault::CatchingUp) if self.config.await_restore => Some(Fault::Restoring),
+                None => Some(Fault::Rejoining),
+                fault => fault,
+            };
+        }
+        ServiceReport { name, kind, is_required, problem, replica }
+    }
+
+    async fn disk(&self) -> Disk {
+        let measured = async {
+            let turn = Arc::clone(&self.measuring).lock_owned().await;
+            let directory = self.config.directory.clone();
+            let disk = blocking(move || {
+                let _turn = turn;
+                Disk::measure(&directory)
+            });
+            disk.await.unwrap_or_default()
+        };
+        timeout(PART_TIMEOUT, measured).await.unwrap_or_default()
+    }
+}
+
+impl Disk {
+    fn measure(directory: &Path) -> Self {
+        let entries = sizes(directory);
+        Self {
+            used_bytes: entries.as_ref().map(|entries| entries.values().sum()),
+            free_bytes: free_bytes(directory),
+            entries: entries.unwrap_or_default(),
+        }
+    }
+}
+
+/// It follows no link, and leaves out a file that is deleted meanwhile.
+fn sizes(directory: &Path) -> Option<BTreeMap<String, u64>> {
+    let mut entries = BTreeMap::new();
+    for entry in directory.read_dir().ok()?.flatten() {
+        let Ok(metadata) = entry.metadata() else { continue };
+        let bytes = if metadata.is_dir() {
+            sizes(&entry.path()).map_or(0, |entries| entries.values().sum())
+        } else {
+            allocated_bytes(&metadata)
+        };
+        entries.insert(entry.file_name().to_string_lossy().into_owned(), bytes);
+    }
+    Some(entries)
+}
+
+#[cfg(unix)]
+fn allocated_bytes(metadata: &Metadata) -> u64 {
+    std::os::unix::fs::MetadataExt::blocks(metadata) * 512
+}
+
+#[cfg(not(unix))]
+fn allocated_bytes(metadata: &Metadata) -> u64 {
+    metadata.len()
+}
+
+#[cfg(unix)]
+fn free_bytes(directory: &Path) -> Option<u64> {
+    let volume = rustix::fs::statvfs(directory).ok()?;
+    Some(volume.f_bavail.saturating_mul(volume.f_frsize))
+}
+
+#[cfg(not(unix))]
+fn free_bytes(_: &Path) -> Option<u64> {
+    None
+}
+
+/// How long a report waits for each of its parts.
+pub(super) const PART_TIMEOUT: Duration = Duration::from_millis(500);
