@@ -23,13 +23,13 @@ pub(crate) struct Arguments {
     /// The Raft group; by default, that of --service, or 0
     #[arg(long, global = true)]
     group: Option<u64>,
-    /// A service of `quorate::Cluster`, in place of --group. Without both, `members`, `health`, `safe-to-stop`, `backup` and
-    /// `verify` cover all services
+    /// A service of `quorate::Cluster`, in place of --group. Without both, `members`, `health`, `safe-to-stop`, `backup`,
+    /// `reclaim-space`, `verify`, `inspect` and `recover` cover all services
     #[arg(long, global = true, env = "QUORATE_SERVICE", value_name = "NAME", value_parser = service)]
     service: Option<String>,
-    /// How long to look for a server and a leader
-    #[arg(long, global = true, default_value = "10s", value_parser = humantime::parse_duration)]
-    pub(crate) timeout: Duration,
+    /// How long to look for a server and a leader; by default, 10s. For `wait`, how long to wait; by default, 5m
+    #[arg(long, global = true, value_parser = humantime::parse_duration)]
+    pub(crate) timeout: Option<Duration>,
     /// Print one JSON object instead of a table
     #[arg(long, global = true)]
     pub(crate) json: bool,
@@ -48,6 +48,10 @@ impl Arguments {
     /// The service that was named, unless `--group` overrides it.
     pub(crate) fn service(&self) -> Option<&str> {
         self.service.as_deref().filter(|name| !name.is_empty() && self.group.is_none())
+    }
+
+    pub(crate) fn timeout(&self) -> Duration {
+        self.timeout.unwrap_or(Duration::from_secs(10))
     }
 
     pub(crate) fn has_group(&self) -> bool {
@@ -90,10 +94,21 @@ pub(crate) struct TlsArguments {
 
 #[derive(Subcommand)]
 pub(crate) enum Action {
+    /// Show all nodes and services of a `Cluster`, what is wrong, and the next step. It needs no leader
+    Status,
+    /// Wait until a `Cluster` is healthy and has its full fault tolerance, for at most --timeout
+    Wait(crate::cluster::status::WaitArguments),
+    /// Print the ID of a `Cluster`'s node, which need not be running
+    NodeId {
+        /// The node's address, as `status` shows it
+        address: String,
+    },
     #[command(flatten)]
     Online(Command),
     /// Remove stopped nodes from all services of a `Cluster`, and wait until the other nodes have their data
     RemoveNode(crate::cluster::removal::RemoveArguments),
+    /// Have the nodes of a `Cluster` return their unused disk space, one node at a time
+    ReclaimSpace(crate::cluster::reclaim::ReclaimArguments),
     #[cfg(feature = "kv")]
     #[command(flatten)]
     Kv(crate::kv::Command),
@@ -107,6 +122,11 @@ pub(crate) enum Action {
     Sharded(crate::sharded::Command),
     #[command(flatten)]
     Offline(OfflineCommand),
+    /// Print a script that makes a shell complete this program's commands and options
+    Completions {
+        /// The shell
+        shell: clap_complete::Shell,
+    },
 }
 
 #[derive(Subcommand)]
@@ -132,6 +152,10 @@ pub(crate) enum OfflineCommand {
     Recover {
         #[command(flatten)]
         source: Source,
+        /// For all services of a `Cluster`: what `verify --json` has printed for each surviving node, including this one. Each
+        /// service goes on from its latest copy, so run the same command on each survivor
+        #[arg(long, value_name = "FILE", num_args = 1.., conflicts_with_all = ["node", "store"])]
+        survivors: Vec<PathBuf>,
         /// The node's ID, if the directory does not record it
         #[arg(long, value_name = "ID")]
         node: Option<NodeId>,
@@ -143,29 +167,15 @@ pub(crate) enum OfflineCommand {
     Rejoin {
         #[command(flatten)]
         source: Source,
-        /// The entry that `recover` has printed, as TERM/INDEX. A later copy is not deleted
-        #[arg(long, value_name = "ENTRY", required_unless_present = "force")]
-        recovered: Option<EntryId>,
-        /// Delete any copy, for a node that returns after the recovered cluster has served
-        #[arg(long, conflicts_with = "recovered")]
-        force: bool,
-        /// Do not ask for confirmation
-        #[arg(long)]
-        yes: bool,
+        #[command(flatten)]
+        options: RejoinOptions,
     },
     /// Let a stopped node of `quorate::Cluster` join a service again, after `recover` or `skip` on another node
     RejoinService {
         /// The node's directory
         path: PathBuf,
-        /// The entry that `recover` has printed, as TERM/INDEX. A later copy is not deleted
-        #[arg(long, value_name = "ENTRY", required_unless_present = "force")]
-        recovered: Option<EntryId>,
-        /// Delete any copy, as for a node that returns after the recovered service has served
-        #[arg(long, conflicts_with = "recovered")]
-        force: bool,
-        /// Do not ask for confirmation
-        #[arg(long)]
-        yes: bool,
+        #[command(flatten)]
+        options: RejoinOptions,
     },
     /// Take a command at which all members panic out of a stopped node's log, and recover the cluster from that node
     Skip {
@@ -202,6 +212,19 @@ pub(crate) enum OfflineCommand {
         #[arg(long)]
         yes: bool,
     },
+}
+
+#[derive(Args)]
+pub(crate) struct RejoinOptions {
+    /// The entry that `recover` has printed, as TERM/INDEX. A later copy is not deleted
+    #[arg(long, value_name = "ENTRY", required_unless_present = "force")]
+    pub(crate) recovered: Option<EntryId>,
+    /// Delete any copy, as for a node that returns after the recovered service has served
+    #[arg(long, conflicts_with = "recovered")]
+    force: bool,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    pub(crate) yes: bool,
 }
 
 #[derive(Args)]

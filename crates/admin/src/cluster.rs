@@ -2,8 +2,10 @@
 
 mod all;
 mod nodes;
+pub(crate) mod reclaim;
 pub(crate) mod removal;
 mod service;
+pub(crate) mod status;
 
 use std::time::Duration;
 

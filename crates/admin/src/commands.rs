@@ -12,15 +12,16 @@ use tokio::time::{Instant, sleep};
 
 use crate::Failure;
 use crate::arguments::{ChangeArguments, Command};
-use crate::output::{Report, or_dash, printable, table, with_progress};
+use crate::output::{Report, or_dash, printable, table};
+use crate::progress::with_progress;
 
 pub(crate) async fn run(admin: &Admin, command: &Command) -> Result<Report, Failure> {
     match command {
         Command::Members => {
-            Ok(members(&with_progress(admin.members(), async || "looking for the leader".into()).await?))
+            Ok(members(&with_progress(admin.members(), async || "looking for the leader".to_owned()).await?))
         }
         Command::Health => {
-            Ok(health(&with_progress(admin.health(), async || "asking the members".into()).await?))
+            Ok(health(&with_progress(admin.health(), async || "asking the members".to_owned()).await?))
         }
         Command::SafeToStop { node, wait, reserve } => {
             safe_to_stop(async |time| admin.reserve_stop(*node, time).await, *node, *wait, *reserve).await
@@ -36,7 +37,7 @@ pub(crate) async fn run(admin: &Admin, command: &Command) -> Result<Report, Fail
             })
         }
         Command::CommitVersion { version } => {
-            with_progress(admin.commit_version(*version), async || "trying the migration".into()).await?;
+            with_progress(admin.commit_version(*version), async || "trying the migration".to_owned()).await?;
             Ok(Report {
                 text: format!("application version {version} is committed\n"),
                 json: json!({ "application_version": version }),
@@ -216,7 +217,7 @@ pub(crate) fn dispute_advice(command: &str) -> String {
 /// One member's failure does not hold up the others.
 async fn snapshot(admin: &Admin, mut nodes: Vec<NodeId>) -> Result<Report, Failure> {
     if nodes.is_empty() {
-        let members = with_progress(admin.members(), async || "looking for the leader".into()).await?;
+        let members = with_progress(admin.members(), async || "looking for the leader".to_owned()).await?;
         nodes.extend(members.nodes.iter().map(|member| member.id));
     }
     let mut results = Vec::new();

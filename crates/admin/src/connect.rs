@@ -23,7 +23,7 @@ impl Connection {
             .clone()
             .ok_or("name the cluster with --seed HOST:PORT, or set QUORATE_SEED_ADDRESS")?;
         let cluster = arguments.name.or(arguments.cluster).unwrap_or(ClusterId::new(1));
-        Ok(Self { transport: Arc::new(endpoint(cluster, arguments)?), seed, timeout: arguments.timeout })
+        Ok(Self { transport: Arc::new(endpoint(cluster, arguments)?), seed, timeout: arguments.timeout() })
     }
 
     pub(crate) fn servers(&self) -> Result<Servers, Failure> {

@@ -11,6 +11,7 @@ mod kv;
 #[cfg(feature = "offline")]
 mod offline;
 mod output;
+mod progress;
 #[cfg(feature = "quorum")]
 mod quorum;
 #[cfg(any(feature = "quorum", feature = "sharded"))]
@@ -21,7 +22,7 @@ mod sharded;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use clap::Parser;
+use clap::{CommandFactory, Parser};
 use quorate_raft::client::ClientError;
 use quorate_raft::error::Outcome;
 
@@ -49,6 +50,11 @@ pub fn run(arguments: impl IntoIterator<Item: Into<OsString> + Clone>) -> ExitCo
         Action::Online(command) => {
             (command.has_effect(), execute(command.has_effect(), cluster::run(&arguments, command)))
         }
+        Action::Status => (false, execute(false, cluster::status::show(&arguments))),
+        Action::Wait(wanted) => (false, execute(false, cluster::status::wait(&arguments, wanted))),
+        Action::NodeId { address } => (false, execute(false, cluster::status::node_id(&arguments, address))),
+        Action::ReclaimSpace(reclaim) => (true, execute(true, cluster::reclaim::run(&arguments, reclaim))),
+        Action::Completions { shell } => return completions(*shell).print(false, 1),
         Action::RemoveNode(removal) => (true, execute(true, cluster::removal::run(&arguments, removal))),
         #[cfg(feature = "kv")]
         Action::Kv(command) => (command.has_effect(), kv::run(&arguments, command)),
@@ -73,6 +79,12 @@ pub fn run(arguments: impl IntoIterator<Item: Into<OsString> + Clone>) -> ExitCo
         Report::error(&error, if has_effect && outcome(&error) == Some(Outcome::Unknown) { 3 } else { 1 })
     });
     report.print(arguments.json, if has_effect { 3 } else { 1 })
+}
+
+fn completions(shell: clap_complete::Shell) -> Report {
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut Arguments::command(), "quorate-admin", &mut script);
+    Report { text: String::from_utf8_lossy(&script).into_owned(), json: serde_json::Value::Null, status: 0 }
 }
 
 fn outcome(error: &Failure) -> Option<Outcome> {

@@ -7,18 +7,21 @@ mod describe;
 mod directory;
 mod folder;
 mod leaderless;
+mod manifest;
 mod overlay;
 mod problem;
 mod progress;
 mod service;
 mod store;
+mod survivors;
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use quorate_raft::NodeId;
 
 use self::backup::AnyBackup;
-use self::change::Skip;
+use self::change::{Consent, Skip};
 use self::directory::{Findings, log_in};
 use self::problem::{Kind, Problem};
 use crate::arguments::{Arguments, OfflineCommand, Source};
@@ -42,14 +45,14 @@ pub(crate) fn run(command: &OfflineCommand, arguments: &Arguments) -> ExitCode {
         OfflineCommand::Clone { source, new_name, yes } => {
             (change::clone(source, group, *new_name, *yes), true)
         }
-        OfflineCommand::Recover { source, node, yes } => {
-            (recover(source, arguments, *node, None, *yes), true)
+        OfflineCommand::Recover { source, survivors, node, yes } => {
+            (recover_all_or_one(source, survivors, arguments, *node, *yes), true)
         }
-        OfflineCommand::Rejoin { source, recovered, yes, .. } => {
-            (change::rejoin(source, *recovered, *yes), true)
+        OfflineCommand::Rejoin { source, options } => {
+            (change::rejoin(source, options.recovered, options.yes), true)
         }
-        OfflineCommand::RejoinService { path, recovered, yes, .. } => {
-            (deletion::rejoin(path, arguments.service(), *recovered, *yes), true)
+        OfflineCommand::RejoinService { path, options } => {
+            (deletion::rejoin(path, arguments.service(), options.recovered, Consent::new(options.yes)), true)
         }
         OfflineCommand::Skip { source, index, force, yes } => {
             (recover(source, arguments, None, Some(Skip { index: *index, is_forced: *force }), *yes), true)
@@ -67,7 +70,7 @@ fn examine(source: &Source, arguments: &Arguments, verify: bool) -> Result<Repor
         return Ok(describe::backup(path, &AnyBackup::verify(path)?));
     }
     if folder::is_backup(path) {
-        return Ok(folder::verify(path));
+        return Ok(folder::examine(path, verify));
     }
     let log = log_in(path)?;
     let is_of_one_group = match arguments.service() {
@@ -83,6 +86,28 @@ fn examine(source: &Source, arguments: &Arguments, verify: bool) -> Result<Repor
     Ok(describe::directory(&findings, verify))
 }
 
+/// Recovers all services of a `Cluster`'s node, unless an option names one group.
+fn recover_all_or_one(
+    source: &Source,
+    survivors: &[PathBuf],
+    arguments: &Arguments,
+    node: Option<NodeId>,
+    yes: bool,
+) -> Result<Report, Problem> {
+    let names_one =
+        arguments.service().is_some() || arguments.has_group() || node.is_some() || source.store.is_some();
+    if !names_one && !service::markers(&log_in(&source.path)?).is_empty() {
+        return survivors::recover(&source.path, survivors, yes);
+    }
+    if !survivors.is_empty() {
+        let problem = Kind::Refused.because("--survivors is for all services of a `Cluster`'s node");
+        return Err(
+            problem.remedy("name a node's directory, and leave out --service, QUORATE_SERVICE and --group")
+        );
+    }
+    recover(source, arguments, node, None, yes)
+}
+
 /// Recovers the group that records the members of the named service.
 fn recover(
     source: &Source,
@@ -92,7 +117,7 @@ fn recover(
     yes: bool,
 ) -> Result<Report, Problem> {
     let Some(name) = arguments.service() else {
-        return change::recover(source, arguments.group(), node, skip, yes);
+        return change::recover(source, arguments.group(), node, skip, Consent::new(yes));
     };
     let group = match service::kind_of(&log_in(&source.path)?, name) {
         ServiceKind::Group => arguments.group(),
@@ -105,5 +130,5 @@ fn recover(
         ServiceKind::Sharded => service::metadata_group(&Findings::of_log(&source.path, false)?),
         ServiceKind::Leaderless => return Ok(deletion::needs_no_recovery(name)),
     };
-    change::recover(source, group, node, skip, yes)
+    change::recover(source, group, node, skip, Consent::new(yes))
 }

@@ -1,11 +1,9 @@
-//! Tables and JSON on standard output, and progress on standard error.
+//! Tables and JSON on standard output.
 
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, Write};
 use std::process::ExitCode;
-use std::time::Duration;
 
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep};
 
 /// A command's result in both forms. Both are empty if the command has printed it.
 pub(crate) struct Report {
@@ -64,34 +62,9 @@ pub(crate) fn json_line(json: &Value) -> String {
     String::from_iter(json.to_string().chars().map(escape)) + "\n"
 }
 
-/// Runs `work`, and describes it each second.
-pub(crate) async fn with_progress<T>(work: impl Future<Output = T>, describe: impl AsyncFn() -> String) -> T {
-    let start = Instant::now();
-    let report = async {
-        loop {
-            sleep(Duration::from_secs(1)).await;
-            show_progress(&describe().await, start);
-        }
-    };
-    let result = tokio::select! {
-        result = work => result,
-        never = report => never,
-    };
-    clear_progress();
-    result
+/// Such as `1.5MiB`. It has no space, so that a script can split a table's row.
+pub(crate) fn size(bytes: u64) -> String {
+    let power = (bytes.max(1).ilog2() / 10).min(5);
+    let unit = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"][power as usize];
+    format!("{:.*}{unit}", usize::from(power > 0), bytes as f64 / (1_u64 << (10 * power)) as f64)
 }
-
-/// Reuses one line of a terminal, or else prints a new line.
-pub(crate) fn show_progress(text: &str, start: Instant) {
-    let line = format!("{} ({} s)", printable(text), start.elapsed().as_secs());
-    let mut out = io::stderr();
-    let _ = if out.is_terminal() { write!(out, "{CLEAR}{line}") } else { writeln!(out, "{line}") };
-}
-
-pub(crate) fn clear_progress() {
-    if io::stderr().is_terminal() {
-        eprint!("{CLEAR}");
-    }
-}
-
-const CLEAR: &str = "\r\x1b[K";

@@ -15,7 +15,8 @@ use serde_json::{Value, json};
 use crate::Failure;
 use crate::arguments::Arguments;
 use crate::connect::Connection;
-use crate::output::{Report, table, with_progress};
+use crate::output::{Report, table};
+use crate::progress::with_progress;
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
@@ -95,7 +96,7 @@ fn online(
 ) -> Result<Report, Failure> {
     crate::execute(command.has_effect(), async {
         let admin = admin(&Connection::open(arguments)?);
-        with_progress(work(&admin), async || "waiting for the cluster".into()).await
+        with_progress(work(&admin), async || "waiting for the cluster".to_owned()).await
     })
 }
 

@@ -17,7 +17,8 @@ use serde_json::{Value, json};
 use crate::Failure;
 use crate::arguments::Arguments;
 use crate::connect::Connection;
-use crate::output::{Report, or_dash, printable, table, with_progress};
+use crate::output::{Report, or_dash, printable, table};
+use crate::progress::with_progress;
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
@@ -139,7 +140,7 @@ pub(crate) async fn run(arguments: &Arguments, command: &Command) -> Result<Repo
             }
         })
     };
-    with_progress(work, async || "waiting for the cluster".into()).await
+    with_progress(work, async || "waiting for the cluster".to_owned()).await
 }
 
 fn client(connection: &Connection) -> Result<Client<Opaque>, Failure> {

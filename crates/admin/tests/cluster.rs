@@ -1,6 +1,7 @@
 //! The runbook's commands, on a `Cluster` that has each kind of service.
 
 mod hazards;
+mod status;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -298,21 +299,27 @@ async fn all_services_recover_from_a_lost_majority_by_the_same_commands() {
     }
     [1, 2].into_iter().for_each(|number| deployment.erase(number));
 
-    for service in SERVICES {
-        let mut copies = Vec::new();
-        for directory in ["node0", "node3"] {
-            let found = deployment.done(&format!("inspect {directory}")).await;
-            let group = found["groups"].as_array().unwrap().iter().find(|group| group["service"] == service);
-            let number = |field: &str| group.map_or(0, |group| group["last"][field].as_u64().unwrap());
-            copies.push((number("term"), number("index"), directory));
-        }
-        copies.sort_unstable();
-        let [(.., other), (term, index, best)] = copies[..] else { panic!("two copies") };
-        deployment.done(&format!("recover {best} --service {service} --yes")).await;
-        deployment
-            .done(&format!("rejoin-service {other} --service {service} --recovered {term}/{index} --yes"))
-            .await;
+    // These services are recovered by hand, and the command for all services then leaves them as they are.
+    recover_by_hand(&deployment, "locks").await;
+    recover_by_hand(&deployment, "users").await;
+    for directory in ["node0", "node3"] {
+        let found = deployment.done(&format!("verify {directory}")).await;
+        fs::write(deployment.directory.path().join(format!("{directory}.json")), found.to_string()).unwrap();
     }
+    deployment.refused("recover node0 --survivors node3.json --yes", 1, "no file describes").await;
+    deployment.refused("recover node0 --survivors member --yes", 6, "does not describe").await;
+    deployment.refused("recover node0 --survivors node0.json node3.json", 1, "not confirmed").await;
+    let mut recovered = Vec::new();
+    // The order of the files does not matter, and a repeat changes nothing.
+    for arguments in
+        ["node0 --survivors node0.json node3.json", "node3 --survivors node3.json node0.json"].repeat(2)
+    {
+        let done = deployment.done(&format!("recover {arguments} --yes")).await;
+        let services = done["services"].as_array().unwrap().iter().filter(|it| it["action"] == "recover");
+        recovered.extend(services.map(|service| service["name"].as_str().unwrap().to_owned()));
+    }
+    recovered.sort();
+    assert_eq!(recovered, ["kv", "shards"]);
     deployment.start(&[0, 3, 1]).await;
     deployment.done(&format!("remove-node {} {} --lost --yes --wait 3m", ids[0], ids[1])).await;
     deployment.until_healthy().await;
@@ -339,4 +346,20 @@ async fn a_lost_node_is_given_up_if_only_a_range_has_no_majority_without_it() {
     deployment.until_healthy().await;
     deployment.check_members().await;
     deployment.check_data("kept").await;
+}
+
+async fn recover_by_hand(deployment: &Deployment, service: &str) {
+    let mut copies = Vec::new();
+    for directory in ["node0", "node3"] {
+        let found = deployment.done(&format!("inspect {directory}")).await;
+        let group = found["groups"].as_array().unwrap().iter().find(|group| group["service"] == service);
+        let number = |field: &str| group.map_or(0, |group| group["last"][field].as_u64().unwrap());
+        copies.push((number("term"), number("index"), directory));
+    }
+    copies.sort_unstable();
+    let [(.., other), (term, index, best)] = copies[..] else { panic!("two copies") };
+    deployment.done(&format!("recover {best} --service {service} --yes")).await;
+    deployment
+        .done(&format!("rejoin-service {other} --service {service} --recovered {term}/{index} --yes"))
+        .await;
 }

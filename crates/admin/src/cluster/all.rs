@@ -2,10 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use futures_util::future::join_all;
 use quorate_core::internal::fs::rename_durably;
+use quorate_raft::client::operator::manifest::{Manifest, ManifestEntry};
 use serde_json::{Value, json};
 
 use super::nodes::{Node, Nodes, Service};
@@ -117,6 +120,7 @@ async fn backup(nodes: &Nodes<'_>, folder: &Path, without_history: bool) -> Resu
     let draft = Draft::create(&folder)?;
     let mut rows = Vec::new();
     let mut objects = Vec::new();
+    let mut manifest = Manifest { version: Manifest::VERSION, time: now(), services: Vec::new() };
     for service in &required {
         let name = format!("{}.backup", service.name);
         if Path::new(&name).file_name().is_none_or(|file| *file != *name) {
@@ -136,16 +140,23 @@ async fn backup(nodes: &Nodes<'_>, folder: &Path, without_history: bool) -> Resu
             format!("cannot back up `{name}`, so {} was not written: {error}{cause}", folder.display())
         })?;
         let bytes = file.metadata()?.len();
+        manifest.services.push(ManifestEntry { name: service.name.clone(), bytes });
         let file = folder.join(name).display().to_string();
         objects.push(json!({ "name": service.name, "file": file, "bytes": bytes }));
         rows.push([service.name.clone(), file, bytes.to_string()]);
     }
+    draft.write(&manifest)?;
     rename_durably(&draft.0, &folder)?;
     Ok(Report {
         text: table(["SERVICE", "FILE", "BYTES"], rows) + &left_out_lines(&left_out),
         json: json!({ "folder": folder.to_string_lossy(), "services": objects, "left_out": left_out }),
         status: 0,
     })
+}
+
+#[expect(clippy::disallowed_methods, reason = "the manifest records the time of day")]
+fn now() -> String {
+    humantime::format_rfc3339_seconds(SystemTime::now().max(SystemTime::UNIX_EPOCH)).to_string()
 }
 
 /// A folder that is being written. Dropping it deletes the folder, unless that has been renamed.
@@ -163,6 +174,15 @@ impl Draft {
             Ok(()) => Ok(Self(path)),
             Err(error) => Err(format!("no backup was made: cannot create {}: {error}", path.display())),
         }
+    }
+
+    fn write(&self, manifest: &Manifest) -> io::Result<()> {
+        let partial = self.0.join("manifest.partial");
+        let mut file = fs::File::create(&partial)?;
+        file.write_all(&serde_json::to_vec_pretty(manifest)?)?;
+        file.sync_all()?;
+        drop(file);
+        rename_durably(&partial, &self.0.join(Manifest::FILE))
     }
 }
 

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::connect::Connection;
 use crate::kind::Kind;
-use crate::output::with_progress;
+use crate::progress::with_progress;
 
 /// The nodes of a `Cluster` that have answered, in the order of their IDs.
 pub(super) struct Nodes<'a> {
@@ -48,7 +48,7 @@ enum Answer {
 impl<'a> Nodes<'a> {
     /// Asks the seed's addresses until one answers, for at most `limit`.
     pub(super) async fn find(connection: &'a Connection, limit: Duration) -> Result<Self, ClientError> {
-        with_progress(Self::find_quietly(connection, limit), async || "looking for a server".into()).await
+        with_progress(Self::find_quietly(connection, limit), async || "looking for a server".to_owned()).await
     }
 
     pub(super) async fn find_quietly(

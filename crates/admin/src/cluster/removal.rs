@@ -16,7 +16,8 @@ use super::service;
 use crate::Failure;
 use crate::arguments::Arguments;
 use crate::connect::Connection;
-use crate::output::{Report, printable, with_progress};
+use crate::output::{Report, printable};
+use crate::progress::with_progress;
 
 #[derive(Args)]
 pub(crate) struct RemoveArguments {

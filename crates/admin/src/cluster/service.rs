@@ -7,7 +7,8 @@ use super::nodes::{Nodes, Service};
 use crate::arguments::{Command, group_of};
 use crate::connect::Connection;
 use crate::kind::Kind;
-use crate::output::{Report, with_progress};
+use crate::output::Report;
+use crate::progress::with_progress;
 #[cfg(feature = "quorum")]
 use crate::quorum::service::run as leaderless;
 #[cfg(feature = "sharded")]

@@ -4,7 +4,9 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
-use quorate_raft::recovery::offline::{BackupFile, backup_service, verify_backup};
+use quorate_raft::recovery::offline::{
+    BackupFile, backup_application_version, backup_service, verify_backup,
+};
 use quorate_raft::storage::EntryId;
 
 use super::problem::{Kind, Problem};
@@ -15,6 +17,7 @@ pub(super) enum AnyBackup {
     #[cfg(feature = "sharded")]
     Sharded {
         ranges: usize,
+        application_version: Option<u32>,
     },
     #[cfg(feature = "quorum")]
     Leaderless {
@@ -33,6 +36,17 @@ impl AnyBackup {
             Progress::during("verifying", path, |_| verify_leaderless(path))
         } else {
             Backup::verify(path).map(Self::Group)
+        }
+    }
+
+    /// A program needs at least this version to restore the backup.
+    pub(super) fn application_version(&self) -> Option<u32> {
+        match self {
+            Self::Group(backup) => backup.application_version,
+            #[cfg(feature = "sharded")]
+            Self::Sharded { application_version, .. } => *application_version,
+            #[cfg(feature = "quorum")]
+            Self::Leaderless { .. } => None,
         }
     }
 
@@ -57,6 +71,7 @@ pub(super) struct Backup {
     pub(super) instance: Option<u64>,
     pub(super) service: Option<String>,
     pub(super) bytes: u64,
+    pub(super) application_version: Option<u32>,
 }
 
 impl Backup {
@@ -68,7 +83,9 @@ impl Backup {
             BackupFile::Intact { last, instance } => {
                 let service =
                     backup_service(path).map_err(|error| Kind::Damaged.because(error).at(path.display()))?;
-                return Ok(Self { last, instance, service, bytes });
+                // The file is intact, so a header that this release cannot read is no damage.
+                let application_version = backup_application_version(path).ok();
+                return Ok(Self { last, instance, service, bytes, application_version });
             }
             BackupFile::Damaged => Kind::Damaged
                 .because("the backup is truncated or fails its checksum")
@@ -86,8 +103,10 @@ impl Backup {
 
 #[cfg(feature = "sharded")]
 fn verify_sharded(path: &Path) -> Result<AnyBackup, Problem> {
-    match quorate_sharded::recovery::verify_backup(path) {
-        Ok(ranges) => Ok(AnyBackup::Sharded { ranges }),
+    match quorate_sharded::recovery::backup_versions(path) {
+        Ok(versions) => {
+            Ok(AnyBackup::Sharded { ranges: versions.len(), application_version: versions.into_iter().max() })
+        }
         Err(error) => Err(Kind::Damaged.because(error).remedy("use another copy")),
     }
 }

@@ -74,7 +74,7 @@ pub(super) fn restore(
     let marker = log.join(format!("{RESTORING}{group}"));
     let finished = log.join("raft-restored");
     let plan = Plan { log: log.clone(), group, node, last, effects, warnings: Vec::new() };
-    Ok(plan.carry_out(yes, findings, |disk, progress| {
+    Ok(plan.carry_out(Consent::new(yes), findings, |disk, progress| {
         fs::write(&marker, "")
             .and_then(|()| disk.sync_directory())
             .map_err(|error| Problem::io(&marker, &error))?;
@@ -155,7 +155,7 @@ pub(super) fn recover(
     group: u64,
     node: Option<NodeId>,
     skip: Option<Skip>,
-    yes: bool,
+    consent: Consent,
 ) -> Result<Report, Problem> {
     let findings = Findings::of(source, group, true)?;
     findings.fault().map_or(Ok(()), Err)?;
@@ -208,7 +208,7 @@ pub(super) fn recover(
     warnings
         .extend(findings.problems.iter().map(|problem| format!("database not checked: {}", problem.message)));
     let plan = Plan { log: findings.log.clone(), group, node, last, effects, warnings };
-    Ok(plan.carry_out(yes, Some(findings), |disk, _| {
+    Ok(plan.carry_out(consent, Some(findings), |disk, _| {
         let log = unchanged(&open(&disk)?, group, &replica)?;
         match skip {
             Some(Skip { index, is_forced }) => offline::skip(log, node, index, is_forced).map_err(failed),
@@ -250,7 +250,7 @@ pub(super) fn clone(
     ];
     let plan =
         Plan { log: findings.log.clone(), group, node, last, effects, warnings: warnings(&findings, None) };
-    Ok(plan.carry_out(yes, Some(findings), |disk, _| {
+    Ok(plan.carry_out(Consent::new(yes), Some(findings), |disk, _| {
         let log = open(&disk)?;
         for (group, replica) in groups {
             clone_as(unchanged(&log, group, &replica)?, node, name).map_err(failed)?;
@@ -289,7 +289,7 @@ pub(super) fn rejoin(source: &Source, recovered: Option<EntryId>, yes: bool) -> 
         format!("node {node} has kept its ranges; start it before the recovered node\n"),
     );
     Ok(plan.confirm(
-        yes,
+        Consent::new(yes),
         Some(findings),
         wording.0,
         |_| wording.1,
@@ -301,6 +301,23 @@ fn unchanged(log: &Log, group: u64, verified: &Replica) -> Result<Log, Problem> 
     match Replica::read(log.group(group), false)?.has_same_log(verified) {
         true => Ok(log.group(group)),
         false => Err(Kind::InUse.because("the log has changed since it was verified")),
+    }
+}
+
+/// Whether the operator has agreed to a change.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Consent {
+    /// The command says what would be lost, and asks.
+    Missing,
+    /// With `--yes`, it says that and goes on.
+    Promised,
+    /// The change is a part of a larger one, which the operator has seen and confirmed.
+    Given,
+}
+
+impl Consent {
+    pub(super) fn new(yes: bool) -> Self {
+        if yes { Self::Promised } else { Self::Missing }
     }
 }
 
@@ -317,7 +334,7 @@ impl Plan {
     /// `findings` keeps the directory locked while the operator decides.
     fn carry_out(
         self,
-        yes: bool,
+        consent: Consent,
         findings: Option<Findings>,
         write: impl FnOnce(Directory, &Progress) -> Result<EntryId, Problem>,
     ) -> Report {
@@ -329,7 +346,7 @@ impl Plan {
             )
         };
         self.confirm(
-            yes,
+            consent,
             findings,
             format!("This makes node {node} the only voter of a new cluster"),
             result,
@@ -339,16 +356,18 @@ impl Plan {
 
     pub(super) fn confirm(
         self,
-        yes: bool,
+        consent: Consent,
         findings: Option<Findings>,
         summary: String,
         result: impl FnOnce(EntryId) -> String,
         write: impl FnOnce(Directory, &Progress) -> Result<EntryId, Problem>,
     ) -> Report {
         let Self { log, group, node, last, effects, warnings } = self;
-        eprintln!("{summary}, in group {group} of the log in {}.", printable(&log.to_string_lossy()));
-        eprint!("{}\n{}", effects.join("\n"), warning_lines(&warnings));
-        let written = confirm(yes).and_then(|()| {
+        if consent != Consent::Given {
+            eprintln!("{summary}, in group {group} of the log in {}.", printable(&log.to_string_lossy()));
+            eprint!("{}\n{}", effects.join("\n"), warning_lines(&warnings));
+        }
+        let written = confirm(consent != Consent::Missing).and_then(|()| {
             drop(findings);
             Progress::during("writing", &log, |progress| {
                 write(Directory::open(&log).map_err(|error| Problem::io(&log, &error))?, progress)

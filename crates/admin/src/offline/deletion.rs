@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use quorate_raft::storage::EntryId;
 use serde_json::json;
 
-use super::change::{Plan, SHARDED_GROUPS, open};
+use super::change::{Consent, Plan, SHARDED_GROUPS, open};
 use super::directory::{Findings, list};
 use super::problem::{Kind, Problem};
 use super::service;
@@ -40,7 +40,7 @@ pub(super) fn delete(path: &Path, service: Option<&str>, force: bool, yes: bool)
         summary: format!("This deletes this node's data of the service `{name}`"),
         result: format!("deleted `{name}`; the node has kept its other services\n"),
     };
-    Ok(data.delete(deletion, yes))
+    Ok(data.delete(deletion, Consent::new(yes)))
 }
 
 /// Deletes what keeps the node from joining a recovered service: its copy of the group that records the members.
@@ -50,7 +50,7 @@ pub(super) fn rejoin(
     path: &Path,
     service: Option<&str>,
     recovered: Option<EntryId>,
-    yes: bool,
+    consent: Consent,
 ) -> Result<Report, Problem> {
     let data = ServiceData::find(path, service)?;
     let name = data.name;
@@ -75,7 +75,7 @@ pub(super) fn rejoin(
         summary: format!("This deletes this node's old copy of the service `{name}`"),
         result: format!("this node joins the recovered `{name}` at its next start\n"),
     };
-    Ok(data.delete(deletion, yes))
+    Ok(data.delete(deletion, consent))
 }
 
 /// The result of `recover` and `rejoin-service` for a leaderless store.
@@ -153,7 +153,7 @@ impl<'a> ServiceData<'a> {
         }
     }
 
-    fn delete(self, deletion: Deletion, yes: bool) -> Report {
+    fn delete(self, deletion: Deletion, consent: Consent) -> Report {
         let Deletion { groups, deletes_markers, summary, result } = deletion;
         let last = self.last();
         let Self { findings, group, directory, files, .. } = self;
@@ -167,7 +167,7 @@ impl<'a> ServiceData<'a> {
             fs::remove_file(&path).map_err(|error| Kind::Unknown.because(error).at(path.display()))
         };
         plan.confirm(
-            yes,
+            consent,
             Some(findings),
             summary,
             |_| result,

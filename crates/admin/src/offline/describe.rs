@@ -15,17 +15,19 @@ use super::store::Store;
 use crate::output::{Report, or_dash, printable, table};
 
 pub(super) fn backup(path: &Path, backup: &AnyBackup) -> Report {
-    match backup {
+    let mut report = match backup {
         AnyBackup::Group(backup) => group_backup(path, backup),
         #[cfg(feature = "sharded")]
-        AnyBackup::Sharded { ranges } => {
+        AnyBackup::Sharded { ranges, .. } => {
             other_backup(path, &format!("a sharded service with {ranges} ranges"))
         }
         #[cfg(feature = "quorum")]
         AnyBackup::Leaderless { is_whole_store: true } => other_backup(path, "a leaderless store"),
         #[cfg(feature = "quorum")]
         AnyBackup::Leaderless { .. } => other_backup(path, "one node of a leaderless store"),
-    }
+    };
+    report.json["backup"]["application_version"] = backup.application_version().into();
+    report
 }
 
 #[cfg(any(feature = "quorum", feature = "sharded"))]
@@ -39,7 +41,7 @@ fn other_backup(path: &Path, contents: &str) -> Report {
 }
 
 fn group_backup(path: &Path, backup: &Backup) -> Report {
-    let &Backup { last, instance, bytes, ref service } = backup;
+    let &Backup { last, instance, bytes, ref service, .. } = backup;
     let name = service.as_ref().map(|name| format!("\nservice: {name}\n")).unwrap_or_default();
     let row = [path.display().to_string(), or_dash(hex(instance)), last.to_string(), bytes.to_string()];
     let backup = json!({ "path": path.to_string_lossy(), "instance": hex(instance), "last": entry(last), "bytes": bytes, "service": service });

@@ -5,20 +5,31 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use quorate_core::internal::fs::rename_durably;
+use quorate_raft::client::operator::manifest::Manifest;
 use serde_json::{Value, json};
 
 use super::backup::AnyBackup;
 use super::change::confirm;
+use super::describe::warning_lines;
 use super::directory::list;
+use super::manifest;
 use super::problem::{Kind, Problem};
 use super::progress::Progress;
-use crate::output::{Report, printable, table};
+use crate::output::{Report, or_dash, printable, table};
 
 /// A verified file of the folder.
 struct Entry {
     service: String,
     path: PathBuf,
     bytes: u64,
+    application_version: Option<u32>,
+}
+
+struct Folder {
+    /// When the backup began.
+    time: Option<String>,
+    has_manifest: bool,
+    entries: Vec<Entry>,
 }
 
 /// Whether the path has backups, and is not a node's directory or a log, which can have some too.
@@ -26,23 +37,40 @@ pub(super) fn is_backup(path: &Path) -> bool {
     let Ok(names) = list(path) else { return false };
     let is_of_node =
         |name: &String| ["log", "lock", "store"].contains(&name.as_str()) || name.ends_with(".segment");
-    names.iter().any(|name| name.ends_with(EXTENSION)) && !names.iter().any(is_of_node)
+    names.iter().any(|name| name.ends_with(EXTENSION) || name == Manifest::FILE)
+        && !names.iter().any(is_of_node)
 }
 
-pub(super) fn verify(folder: &Path) -> Report {
-    let entries = match read(folder) {
-        Ok(entries) => entries,
+/// Both `verify` and `inspect` read all files.
+pub(super) fn examine(folder: &Path, verify: bool) -> Report {
+    let Folder { time, has_manifest, entries } = match read(folder) {
+        Ok(folder) => folder,
         // As for a node's directory, a problem is the command's result.
         Err(problem) => {
             let json = json!({ "result": problem.kind.name(), "problems": [problem.json()] });
             return Report { text: problem.text(), json, status: problem.kind as u8 };
         }
     };
-    let row =
-        |entry: &Entry| [entry.service.clone(), entry.path.display().to_string(), entry.bytes.to_string()];
+    let text = if verify {
+        let row = |entry: &Entry| {
+            [entry.service.clone(), entry.path.display().to_string(), entry.bytes.to_string()]
+        };
+        table(["SERVICE", "FILE", "BYTES"], entries.iter().map(row))
+    } else {
+        let row = |entry: &Entry| {
+            [
+                entry.service.clone(),
+                or_dash(time.as_ref()),
+                or_dash(entry.application_version),
+                entry.bytes.to_string(),
+            ]
+        };
+        table(["SERVICE", "TIME", "APPLICATION", "BYTES"], entries.iter().map(row))
+    };
+    let warnings = if has_manifest { Vec::new() } else { vec![NO_MANIFEST.to_owned()] };
     Report {
-        text: table(["SERVICE", "FILE", "BYTES"], entries.iter().map(row)) + "\nok\n",
-        json: json!({ "result": "ok", "problems": [], "services": objects(&entries) }),
+        text: format!("{text}\n{}ok\n", warning_lines(&warnings)),
+        json: json!({ "result": "ok", "problems": [], "warnings": warnings, "time": time, "services": objects(&entries) }),
         status: 0,
     }
 }
@@ -55,13 +83,15 @@ pub(super) fn stage(folder: &Path, directory: &Path, yes: bool) -> Result<Report
         return Ok(Report::error(&error, 2));
     }
     require_empty(directory)?;
-    let entries = read(folder)?;
+    let entries = read(folder)?.entries;
     let names = Vec::from_iter(entries.iter().map(|entry| format!("`{}`", entry.service))).join(", ");
     let place = directory.display();
     eprintln!("{}", printable(&format!("This makes the node in {place} restore {names} at its next start.")));
     eprintln!("All writes after the backup are lost. Stop all old nodes first.");
     confirm(yes)?;
-    let copied = Progress::during("copying", folder, |progress| copy(&entries, directory, progress));
+    let total = entries.iter().map(|entry| entry.bytes).sum();
+    let copied =
+        Progress::up_to(Some(total), "copying", folder, |progress| copy(&entries, directory, progress));
     copied.map_err(|error| Problem::io(directory, &error))?;
     let text = format!(
         "{place} has the backup; start its node, and the others on empty directories, all with `await_restore`"
@@ -74,7 +104,7 @@ pub(super) fn stage(folder: &Path, directory: &Path, yes: bool) -> Result<Report
 }
 
 /// Verifies each file, in the order of the names.
-fn read(folder: &Path) -> Result<Vec<Entry>, Problem> {
+fn read(folder: &Path) -> Result<Folder, Problem> {
     let mut names = list(folder)?;
     names.sort();
     let real = folder.canonicalize().map_err(|error| Problem::io(folder, &error))?;
@@ -82,19 +112,42 @@ fn read(folder: &Path) -> Result<Vec<Entry>, Problem> {
         let problem = Kind::Damaged.because("this backup has not finished, so it may lack a service");
         return Err(problem.at(folder.display()).remedy("use another backup"));
     }
+    let manifest = manifest::read(folder)?;
+    let listed = manifest.as_ref().map_or(&[][..], |manifest| &manifest.services);
+    if let Some(missing) = listed.iter().find(|it| !names.contains(&format!("{}{EXTENSION}", it.name))) {
+        let problem = Kind::Damaged.because(format_args!("the file {}{EXTENSION} is missing", missing.name));
+        return Err(problem.at(folder.display()).remedy(manifest::OTHER_COPY));
+    }
     let mut entries = Vec::new();
     for name in &names {
         let Some(service) = name.strip_suffix(EXTENSION) else { continue };
         let path = folder.join(name);
-        AnyBackup::verify(&path)?.require_service(service).map_err(|problem| problem.at(path.display()))?;
+        let backup = AnyBackup::verify(&path)?;
+        backup.require_service(service).map_err(|problem| problem.at(path.display()))?;
         let bytes = path.metadata().map_err(|error| Problem::io(&path, &error))?.len();
-        entries.push(Entry { service: service.to_owned(), path, bytes });
+        let record = listed.iter().find(|it| it.name == service);
+        if manifest.is_some() && record.is_none_or(|record| record.bytes != bytes) {
+            let problem = Kind::Damaged.because("the file is from another backup, according to the manifest");
+            return Err(problem.at(path.display()).remedy(manifest::OTHER_COPY));
+        }
+        let application_version = backup.application_version();
+        entries.push(Entry { service: service.to_owned(), path, bytes, application_version });
     }
     if entries.is_empty() {
         let problem = Kind::WrongPath.because("it has no file SERVICE.backup").at(folder.display());
         return Err(problem.remedy("name the folder of one backup"));
     }
-    Ok(entries)
+    let has_manifest = manifest.is_some();
+    let time = manifest.map(|manifest| manifest.time).or_else(|| time_in_name(real.file_name()?.to_str()?));
+    Ok(Folder { time, has_manifest, entries })
+}
+
+/// The name of a scheduled backup starts with its time, such as `20270103T160502.123Z`.
+fn time_in_name(name: &str) -> Option<String> {
+    let part = |start: usize, end: usize| name.get(start..end);
+    let time =
+        format!("{}-{}-{}:{}:{}Z", part(0, 4)?, part(4, 6)?, part(6, 11)?, part(11, 13)?, part(13, 15)?);
+    humantime::parse_rfc3339(&time).is_ok().then_some(time)
 }
 
 /// The directory may be missing, be the root of a new volume, or have the leftovers of an interrupted copy.
@@ -127,7 +180,11 @@ fn copy(entries: &[Entry], directory: &Path, progress: &Progress) -> io::Result<
             .write(true)
             .create_new(true)
             .open(partial.join(format!("{}{EXTENSION}", entry.service)))?;
-        progress.add(io::copy(&mut File::open(&entry.path)?, &mut file)?);
+        let original = File::open(&entry.path)?;
+        // In pieces, so that the progress moves.
+        while let copied @ 1.. = io::copy(&mut io::Read::take(&original, PIECE_BYTES), &mut file)? {
+            progress.add(copied);
+        }
         file.sync_all()?;
     }
     sync_directory(&partial)?;
@@ -141,11 +198,18 @@ fn sync_directory(path: &Path) -> io::Result<()> {
 }
 
 fn objects(entries: &[Entry]) -> Value {
-    let object = |entry: &Entry| json!({ "name": entry.service, "file": entry.path.to_string_lossy(), "bytes": entry.bytes });
+    let object = |entry: &Entry| {
+        json!({
+            "name": entry.service, "file": entry.path.to_string_lossy(), "bytes": entry.bytes,
+            "application_version": entry.application_version,
+        })
+    };
     entries.iter().map(object).collect()
 }
 
+const NO_MANIFEST: &str = "the folder has no manifest, so check that the table lists each service";
 const EXTENSION: &str = ".backup";
 /// Where a node looks for backups.
 const STAGED: &str = "restore";
+const PIECE_BYTES: u64 = 16 << 20;
 const PARTIAL: &str = "restore.partial";

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::output::{clear_progress, show_progress};
+use crate::progress::{ClearOnDrop, Step, show};
 
 /// Counts the bytes read.
 #[derive(Clone, Default)]
@@ -17,18 +17,32 @@ pub(super) struct Progress(Arc<AtomicU64>);
 impl Progress {
     /// Runs `work`, and describes it each second.
     pub(super) fn during<T>(action: &str, path: &Path, work: impl FnOnce(&Self) -> T) -> T {
+        let total = path.metadata().ok().filter(|file| file.is_file()).map(|file| file.len());
+        Self::up_to(total, action, path, work)
+    }
+
+    /// Like [`during`](Self::during), for work that reads `total` bytes.
+    pub(super) fn up_to<T>(
+        total: Option<u64>,
+        action: &str,
+        path: &Path,
+        work: impl FnOnce(&Self) -> T,
+    ) -> T {
         let progress = &Self::default();
         let start = Instant::now();
         std::thread::scope(|scope| {
             let (_working, ended) = mpsc::channel::<()>();
             scope.spawn(move || {
+                let _clear = ClearOnDrop;
                 while ended.recv_timeout(Duration::from_secs(1)) == Err(RecvTimeoutError::Timeout) {
-                    show_progress(
-                        &format!("{action} {}: read {} MiB", path.display(), progress.bytes() >> 20),
-                        start,
-                    );
+                    let done = progress.bytes();
+                    let step = Step::from(format!("{action} {}: read {} MiB", path.display(), done >> 20));
+                    // Some work cannot count its bytes.
+                    match total {
+                        Some(total) if done > 0 => show(&step.at(done, total), start),
+                        _ => show(&step, start),
+                    }
                 }
-                clear_progress();
             });
             work(progress)
         })
