@@ -205,7 +205,8 @@ impl BackupTask {
     async fn write(&self, run: &Run, folder: &Folder, mut attempts: Attempts) -> Result<String, BoxError> {
         // This frees a full directory once the operator has lowered `keep`. The deletion after the backup reports any failure.
         let _ = folder.prune(self.settings.keep, None).await;
-        let mut draft = folder.begin(self.clock.now().max(SystemTime::UNIX_EPOCH)).await?;
+        let started = self.clock.now().max(SystemTime::UNIX_EPOCH);
+        let mut draft = folder.begin(started).await?;
         let backup_name = draft.name().to_owned();
         attempts.add(&self.store, run, &backup_name).await?;
         let services = self.registry.upgrade().ok_or(Error::Stopping)?.all_services()?;
