@@ -186,8 +186,8 @@ impl SelfDescribing {
         let baseline = self.reencode::<T>(stored)?;
         let changed = encoder::with_notes(changed, self.depth_max)
             .map_err(|error| error.into_codec(CodecError::Encode))?;
-        // Most values were written by the same type, and then need no comparison of their parts.
-        if stored == &baseline.bytes[..] && !is_permutation(stored, &changed.bytes) {
+        // Most values were written by the same type. Their parts are compared only if the change may be a mere reordering of a map.
+        if stored == &baseline.bytes[..] && stored.len() != changed.bytes.len() {
             return Ok(Some(changed.bytes.into_bytes()));
         }
         let reencode = |bytes: &[u8]| catch_unwind(|| self.reencode::<T>(bytes).ok()).ok().flatten();
