@@ -11,6 +11,8 @@ mod world;
 
 use std::collections::BTreeSet;
 use std::io::Write;
+use std::sync::Mutex;
+use std::thread;
 
 use quorate::core::Rng;
 use quorate::driver::simulation;
@@ -25,14 +27,27 @@ use crate::world::World;
 #[cfg_attr(debug_assertions, ignore = "simulation")]
 fn random_events_keep_the_properties() {
     let seeds = Seeds::from_env(0..8, "").unwrap().range();
-    let mut failures = Vec::new();
-    for seed in seeds {
-        let mut rng = Rng::from_seed(seed);
-        let events =
-            Vec::from_iter((0..EVENTS_FOR_EACH_SEED).map(|_| events::ALL[rng.index(events::ALL.len())]));
-        failures.extend(run(seed, 3, &events).err());
-    }
+    let seeds = Mutex::new(seeds);
+    let failures = Mutex::new(Vec::new());
+    // One sequence takes as long as several other tests, so the seeds share the cores.
+    thread::scope(|scope| {
+        for _ in 0..thread::available_parallelism().unwrap().get() {
+            scope.spawn(|| {
+                let next_seed = || seeds.lock().unwrap().next();
+                while let Some(seed) = next_seed() {
+                    let failure = run(seed, 3, &random_events(seed)).err();
+                    failures.lock().unwrap().extend(failure);
+                }
+            });
+        }
+    });
+    let failures = failures.into_inner().unwrap();
     assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+fn random_events(seed: u64) -> Vec<Event> {
+    let mut rng = Rng::from_seed(seed);
+    (0..EVENTS_FOR_EACH_SEED).map(|_| events::ALL[rng.index(events::ALL.len())]).collect()
 }
 
 /// Runs one event on a cluster that starts with `nodes` nodes. An unoptimised build takes only the first of the seeds.
