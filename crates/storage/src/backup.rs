@@ -6,6 +6,7 @@
 
 mod file;
 mod info;
+mod new_file;
 pub(crate) mod source;
 pub(crate) mod whole;
 

@@ -14,11 +14,11 @@ use tokio::task::JoinHandle;
 
 use super::file::BackupWriter;
 use super::info::Description;
+use super::new_file::NewFile;
 use super::{BackupError, PAGE_BYTES};
 use crate::internal::LOG_TARGET;
 use crate::internal::keys::after;
 use crate::internal::shared::{Inner, Journal, WeakStorage};
-use crate::storage::file::{private, sync_name};
 use crate::{Key, KeyspaceId, Recovered, Storage, StorageError, Tenant, Write};
 
 /// The parts of a running node that a backup reads. They do not keep the node's files open.
@@ -99,14 +99,9 @@ impl Backup {
 
     fn save(&self, contents: &Contents, path: &Path) -> Result<(), BackupError> {
         let failed = BackupError::file(path);
-        let file = private().create_new(true).open(path).map_err(&failed)?;
-        let sync = |()| file.sync_all().and_then(|()| sync_name(path)).map_err(&failed);
-        let saved = self.copy(contents, BufWriter::new(&file), path).and_then(sync);
-        if saved.is_err() {
-            // Best effort: `restore` rejects an incomplete file.
-            let _ = std::fs::remove_file(path);
-        }
-        saved
+        let new = NewFile::create(path).map_err(&failed)?;
+        self.copy(contents, BufWriter::new(&new.file), path)?;
+        new.finish().map_err(&failed)
     }
 
     fn copy(&self, contents: &Contents, file: impl io::Write, path: &Path) -> Result<(), BackupError> {

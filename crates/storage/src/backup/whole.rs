@@ -1,9 +1,7 @@
 //! Writes a backup of a whole leaderless store. Its records come over the network, so no thread waits for them.
 
-use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,8 +10,8 @@ use quorate_transport::NodeIdentity;
 
 use super::file::BackupWriter;
 use super::info::Description;
+use super::new_file::NewFile;
 use super::{BackupError, BackupInfo};
-use crate::storage::file::{private, sync_name};
 use crate::{Tenant, Write};
 
 /// Turns batches into the consecutive parts of a file.
@@ -47,51 +45,32 @@ impl WholeEncoder {
     }
 }
 
-/// A new backup file. Dropping it before [`finish`](Self::finish) has succeeded deletes the file.
+/// A new backup file, which gets its name in [`finish`](Self::finish). Dropping it before that deletes the file.
 pub struct WholeFile {
     path: PathBuf,
-    file: Arc<File>,
-    is_finished: bool,
+    new: NewFile,
 }
 
 impl WholeFile {
     /// Fails if the file exists.
     pub async fn create(path: &Path) -> Result<Self, BackupError> {
         let owned = path.to_owned();
-        let create = move || {
-            let file = private().create_new(true).open(&owned)?;
-            Ok(Self { path: owned, file: Arc::new(file), is_finished: false })
-        };
-        blocking(path, create).await
+        blocking(path, move || Ok(Self { new: NewFile::create(&owned)?, path: owned })).await
     }
 
     /// Writes the next part.
     pub async fn append(&mut self, part: Bytes) -> Result<(), BackupError> {
-        let file = Arc::clone(&self.file);
-        blocking(&self.path, move || (&*file).write_all(&part)).await
+        let mut file = self.new.file.try_clone().map_err(BackupError::file(&self.path))?;
+        blocking(&self.path, move || file.write_all(&part)).await
     }
 
-    /// Makes the file durable, and verifies it.
-    pub async fn finish(mut self) -> Result<BackupInfo, BackupError> {
-        let file = Arc::clone(&self.file);
-        let path = self.path.clone();
-        let finish = move || {
-            file.sync_all()?;
-            sync_name(&path)?;
-            Ok(BackupInfo::read_whole_store(&path))
-        };
-        let info = blocking(&self.path, finish).await??;
-        self.is_finished = true;
+    /// Verifies the file, and makes it durable under its name.
+    pub async fn finish(self) -> Result<BackupInfo, BackupError> {
+        let Self { path, new } = self;
+        let temporary = new.temporary_path().to_owned();
+        let info = blocking(&path, move || Ok(BackupInfo::read_whole_store(&temporary))).await??;
+        blocking(&path, move || new.finish()).await?;
         Ok(info)
-    }
-}
-
-impl Drop for WholeFile {
-    fn drop(&mut self) {
-        if !self.is_finished {
-            // Best effort: `restore` rejects an incomplete file.
-            let _ = fs::remove_file(&self.path);
-        }
     }
 }
 

@@ -1,11 +1,22 @@
 //! Creates private files with durable names.
 
-use std::fs::{File, OpenOptions};
+use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::io::ErrorKind::{InvalidInput, PermissionDenied, Unsupported};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use quorate_core::internal::fs::sync_directory;
+
+/// The name of a file that is not complete yet. Dropping it removes that name.
+#[derive(Debug)]
+pub(crate) struct Temporary(pub(crate) PathBuf);
+
+impl Drop for Temporary {
+    fn drop(&mut self) {
+        // The name is gone after a rename. After any other failure, the file only takes space.
+        let _ = fs::remove_file(&self.0);
+    }
+}
 
 /// Options for a writable file. On Unix, only its owner can read a new one.
 pub fn private() -> OpenOptions {

@@ -121,6 +121,8 @@ impl RedbOptions {
 impl Redb {
     /// Opens the file, or creates it with a random store ID. An empty file is new storage, which peers treat as wiped.
     ///
+    /// A new file is built as `<path>.creating` and then renamed, so a crash during the first start does not spoil the next one.
+    ///
     /// On Unix, only the owner can read a new file. The file can be renamed while it is open. If it is deleted, syncs
     /// fail, and an idle node stops within a few seconds.
     ///

@@ -1,14 +1,17 @@
 //! Opens the database file, logs its repairs and watches its name.
 
-use std::fs::File;
+use std::fs::{self, File};
+use std::io::ErrorKind::{PermissionDenied, ReadOnlyFilesystem, ResourceBusy};
 use std::io::{self, Read};
+use std::ops::Bound::Unbounded;
 use std::path::{Path, PathBuf};
 
-use redb::{Database, Error, RepairSession};
+use redb::backends::FileBackend;
+use redb::{BackendError, Database, Error, RepairSession, StorageBackend};
 
 use super::verified::VerifiedFile;
 use crate::internal::LOG_TARGET;
-use crate::storage::file::{private, sync_name};
+use crate::storage::file::{Temporary, private, sync_name};
 
 #[derive(Debug)]
 pub(super) struct Watched {
@@ -20,7 +23,19 @@ pub(super) struct Watched {
 impl Watched {
     /// Opens or creates a database, and verifies it.
     pub(super) fn open(path: &Path, cache_bytes: usize) -> Result<(Database, Self), Error> {
-        let file = private().read(true).create(true).truncate(false).open(path)?;
+        let open = || private().read(true).create(true).truncate(false).open(path);
+        let mut file = open()?;
+        if file.metadata()?.len() == 0 {
+            match Self::create(file, path, cache_bytes) {
+                Ok(Some(created)) => return Ok(created),
+                // The file is a mount point, or its directory is not writable, so only a creation in place is possible.
+                Err(Error::Io(error))
+                    if matches!(error.kind(), PermissionDenied | ReadOnlyFilesystem | ResourceBusy) => {}
+                Err(error) => return Err(error),
+                Ok(None) => {}
+            }
+            file = open()?;
+        }
         // Also for an existing file: its creator may have been killed before this sync.
         sync_name(path)?;
         let watched = Self { file: file.try_clone()?, path: path.canonicalize()?, cache_bytes };
@@ -47,6 +62,33 @@ impl Watched {
             .set_repair_callback(log)
             .create_with_backend(VerifiedFile::new(file)?)?;
         Ok((database, watched))
+    }
+
+    /// Replaces the `empty` file with a new database, which is built under another name. redb writes its magic number last, and
+    /// would refuse the file of a process that was killed before that.
+    ///
+    /// Returns `None` if another process has created the database meanwhile.
+    fn create(empty: File, path: &Path, cache_bytes: usize) -> Result<Option<(Database, Self)>, Error> {
+        let lock = FileBackend::new(empty.try_clone()?)?;
+        match lock.try_lock_range(Unbounded, Unbounded) {
+            Ok(true) | Err(BackendError::Unsupported) => {}
+            Ok(false) => return Err(Error::DatabaseAlreadyOpen),
+            Err(error) => return Err(io::Error::other(error).into()),
+        }
+        // A creator holds the lock until after its rename, so the name shows whether there was one.
+        let path = path.canonicalize()?;
+        if path.metadata()?.len() > 0 {
+            return Ok(None);
+        }
+        let name = Temporary(beside(&path, ".creating"));
+        let file = private().read(true).create(true).truncate(true).open(&name.0)?;
+        let backend = VerifiedFile::new(file.try_clone()?)?;
+        let database = Database::builder().set_cache_size(cache_bytes).create_with_backend(backend)?;
+        copy_owner_and_mode(&empty, &file)?;
+        file.sync_all()?;
+        fs::rename(&name.0, &path)?;
+        sync_name(&path)?;
+        Ok(Some((database, Self { file, path, cache_bytes })))
     }
 
     /// Whether the file still has a name. On Unix, that may be a new one.
@@ -76,10 +118,25 @@ impl Watched {
 
     /// Where compaction builds the file's replacement.
     pub(super) fn replacement_path(&self) -> PathBuf {
-        let mut path = self.path.clone().into_os_string();
-        path.push(".compacting");
-        path.into()
+        beside(&self.path, ".compacting")
     }
+}
+
+/// Gives a file the owner and the permissions of the file that it will replace.
+pub(super) fn copy_owner_and_mode(original: &File, replacement: &File) -> io::Result<()> {
+    let metadata = original.metadata()?;
+    #[cfg(unix)]
+    {
+        use std::os::unix::fs::{MetadataExt, fchown};
+        fchown(replacement, Some(metadata.uid()), Some(metadata.gid()))?;
+    }
+    replacement.set_permissions(metadata.permissions())
+}
+
+fn beside(path: &Path, suffix: &str) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(suffix);
+    name.into()
 }
 
 /// Reads the "recovery required" flag, which follows the magic number in redb's file format. Only the log depends on it.

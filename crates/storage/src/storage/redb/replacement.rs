@@ -7,15 +7,14 @@
 //! complete until the rename, and the copy is durable before it.
 
 use std::fs::{self, File};
-use std::path::PathBuf;
 
 use redb::{Database, Durability, Error, ReadableDatabase, ReadableTableMetadata, WriteTransaction};
 
-use super::file::Watched;
+use super::file::{Watched, copy_owner_and_mode};
 use super::tables::{self, RECORDS};
 use super::verified::VerifiedFile;
 use crate::Write;
-use crate::storage::file::private;
+use crate::storage::file::{Temporary, private};
 
 /// A copy in progress. Dropping it deletes its file.
 #[derive(Debug)]
@@ -27,9 +26,6 @@ pub(super) struct Replacement {
     next: (u32, Vec<u8>),
     unsynced: u64,
 }
-
-#[derive(Debug)]
-struct Temporary(PathBuf);
 
 impl Replacement {
     pub(super) fn create(original: &Watched) -> Result<Self, Error> {
@@ -97,13 +93,7 @@ impl Replacement {
         tables::copy_beside_records(&source, &transaction)?;
         transaction.commit()?;
 
-        let metadata = watched.file.metadata()?;
-        #[cfg(unix)]
-        {
-            use std::os::unix::fs::{MetadataExt, fchown};
-            fchown(&self.file, Some(metadata.uid()), Some(metadata.gid()))?;
-        }
-        self.file.set_permissions(metadata.permissions())?;
+        copy_owner_and_mode(&watched.file, &self.file)?;
         self.file.sync_all()?;
         watched.check_replaceable()?;
         fs::rename(&self.name.0, &watched.path)?;
@@ -119,13 +109,6 @@ impl Replacement {
             self.unsynced = 0;
         }
         Ok(transaction)
-    }
-}
-
-impl Drop for Temporary {
-    fn drop(&mut self) {
-        // It is gone after the rename. After any other failure, the next open tries again.
-        let _ = fs::remove_file(&self.0);
     }
 }
 

@@ -163,3 +163,28 @@ fn damage_to_the_last_sync_is_reported_after_an_idle_node_crashes() {
     damage(&crashed, b"alice", 1);
     assert!(matches!(Redb::open(&crashed), Err(StorageError::Damaged { .. })));
 }
+
+#[test]
+fn an_interrupted_creation_leaves_new_storage() {
+    let directory = tempfile::tempdir().unwrap();
+    let [path, creating] = ["a", "a.creating"].map(|name| directory.path().join(name));
+    // A directory under the temporary name interrupts the creation, which must not have touched the file itself.
+    fs::create_dir(&creating).unwrap();
+    let interrupted = Redb::open(&path);
+    if cfg!(unix) {
+        assert!(interrupted.is_err());
+        assert_eq!(fs::metadata(&path).unwrap().len(), 0);
+    }
+    drop(interrupted);
+    fs::remove_dir(&creating).unwrap();
+
+    // A process that is killed leaves a file without the magic number.
+    fs::write(&path, []).unwrap();
+    fs::write(&creating, vec![0; 1 << 20]).unwrap();
+    let storage = Redb::open(&path).unwrap();
+    assert!(!creating.exists());
+    assert!(Redb::open(&path).is_err(), "the new file is locked");
+    let store = storage.recover().unwrap().store;
+    drop(storage);
+    assert_eq!(Redb::open(&path).unwrap().recover().unwrap().store, store);
+}
