@@ -1,5 +1,6 @@
 //! Data types, consistency, operations, design and testing.
 
+/// [clocks]: crate::manual::operations#corrupt-records-and-wrong-clocks
 /// [consistency]: crate::manual::consistency
 ///
 #[cfg_attr(any(not(doctest), feature = "typed"), doc = include_str!("../docs/data-types.md"))]

@@ -65,6 +65,9 @@ use crate::types::view::View;
 /// - execute [`Output::Persist`], [`Output::Load`] and [`Output::Scan`] in order, and stop the node if one fails;
 /// - send [`Input::Persisted`] only after the write is durable;
 /// - send [`Input::Wall`] at startup and about once a second.
+///
+/// Each start of such a node counts as one after a crash, so it adds a writer to the causal keys, sets, maps and counters that the
+/// node then writes.
 #[doc(alias("sans-IO", "coordinator"))]
 #[derive(Clone, Debug)]
 pub struct Node {
@@ -91,6 +94,9 @@ pub struct Node {
     woken: Time,
     /// Whether the node has found a cluster behind its seed, and has neither become a member nor been removed.
     is_joining: bool,
+    /// When the peers that have failed the driver's probe may be asked again.
+    #[cfg(feature = "driver")]
+    probe_at: Time,
     /// Whether the node has reserved its stop.
     pub(crate) may_stop: bool,
 }
@@ -179,9 +185,12 @@ impl Node {
         &self.cx.view
     }
 
-    /// Whether the node has caught up, and its peers have had the chance to show that its storage is out of date.
+    /// Whether the node has caught up, and its peers have had the chance to show that its storage is out of date. A node on a new disk
+    /// also waits briefly for its vote on membership changes.
     pub fn is_ready(&self) -> bool {
-        self.cx.standing.is_caught_up && !self.peers.is_starting()
+        self.cx.standing.is_caught_up
+            && !self.peers.is_starting()
+            && !self.membership.agreement.is_regaining_vote(&self.cx)
     }
 
     /// Lowers the internal caps on queued work, so that a simulation can exceed them. It is not part of the public API.
@@ -289,9 +298,11 @@ impl Node {
         self.replica.drain.poll(&self.cx)
     }
 
-    /// Announces and stores the marks without delay, because the node is about to stop.
-    pub(crate) fn flush_marks(&mut self) {
+    /// Announces and stores the marks, and records that the stop is clean. The node must get no further input.
+    pub(crate) fn shut_down(&mut self) {
         self.peers.flush_marks(&mut self.cx);
+        self.cx.outbox.write_state(crate::types::io::STATE_STOPPED, &self.cx.boot.get().to_le_bytes());
+        self.cx.outbox.seal();
     }
 }
 
@@ -325,6 +336,7 @@ impl Core for Node {
             Input::Scanned { id, scanned } => self.scanned(id, scanned),
             Input::Persisted(id) => {
                 cx.outbox.persisted(id);
+                cx.backlog.write_ended();
                 self.replica.evict_durable(cx);
             }
             Input::HintKept { id, kept } => self.handoff.stored(cx, id, kept),
@@ -346,6 +358,7 @@ impl Core for Node {
             self.settle();
         }
         self.cx.reserve_versions();
+        self.cx.backlog.note_writes(&self.cx.outbox, self.cx.now);
     }
 
     fn poll(&mut self) -> Option<Output> {

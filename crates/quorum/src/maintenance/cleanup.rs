@@ -1,6 +1,7 @@
 //! Finds the records that can shrink: expired values, and sets, maps and counters with many writers.
 //!
-//! The key's first replica starts a background read, which writes the smaller record back.
+//! A replica starts a background read, which writes the smaller record back. A compaction needs all replicas, so it is left to the
+//! key's first one. An expired value is due on each replica in turn, and the first tombstone cancels the later turns.
 
 use std::time::Duration;
 
@@ -40,21 +41,21 @@ impl Cleanup {
 
     /// Follows a change of a stored record.
     pub(crate) fn changed(&mut self, cx: &Ctx, key: &Key, waste: Option<Waste>) {
-        let Some(due) = waste.and_then(|waste| due_time(cx, waste)) else {
+        let Some(due) = waste.and_then(|waste| due_time(cx, key, waste)) else {
             return self.schedule.remove(key);
         };
         // A busy key must not put off its own compaction.
         let is_compaction = !matches!(waste, Some(Waste::Value(_)));
         let keeps_time = is_compaction && self.schedule.time_of(key).is_some_and(|known| known <= due);
-        if !keeps_time && is_first_replica(cx, key) {
+        if !keeps_time {
             self.insert(cx, key, due);
         }
     }
 
     /// Takes a record from the sweep.
     pub(crate) fn swept(&mut self, cx: &Ctx, key: &Key, waste: Waste) {
-        let Some(due) = due_time(cx, waste) else { return };
-        if self.schedule.contains(key) || !is_first_replica(cx, key) {
+        let Some(due) = due_time(cx, key, waste) else { return };
+        if self.schedule.contains(key) {
             return;
         }
         match waste {
@@ -93,11 +94,15 @@ impl Cleanup {
     }
 }
 
-fn due_time(cx: &Ctx, waste: Waste) -> Option<Time> {
+/// When this node should clean the record up, if ever.
+fn due_time(cx: &Ctx, key: &Key, waste: Waste) -> Option<Time> {
     match waste {
-        Waste::Value(expires) => Some(expires + DELAY),
-        Waste::Metadata(len) if !is_crowded(cx, len) => None,
-        Waste::Metadata(_) => Some(wall(cx) + DELAY),
+        Waste::Value(expires) => {
+            let rank = cx.owners(key).current.iter().position(|replica| replica.node == cx.config.node)?;
+            Some(expires + DELAY + TURN * rank as u32)
+        }
+        Waste::Metadata(len) if is_crowded(cx, len) && is_first_replica(cx, key) => Some(wall(cx) + DELAY),
+        Waste::Metadata(_) => None,
     }
 }
 
@@ -113,6 +118,8 @@ fn local_time(cx: &Ctx, wall: Time) -> Option<Time> {
 const OVERDUE: Time = Time::ZERO;
 /// Lets the write that caused a cleanup reach the other replicas first.
 const DELAY: Duration = Duration::from_secs(1);
+/// How long a replica leaves an expired value to the replica before it.
+const TURN: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_secs(30);
 const KEYS_MAX: usize = 1 << 20;
 /// The most sweeps that cleanups cause in one grace period.

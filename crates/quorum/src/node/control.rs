@@ -103,6 +103,7 @@ impl Node {
         let live = self.polled_with_autopilot(token);
         let lacks = self.lacks(true);
         let hints = self.handoff.queued();
+        let is_regaining_vote = self.membership.agreement.is_regaining_vote(&self.cx);
         let cx = &mut self.cx;
         // The caller may be adding a node whose address it lacks.
         if cx.view.member(to).is_none() && self.peers.addresses.outsiders(cx, to).next().is_some() {
@@ -123,7 +124,7 @@ impl Node {
         let is_listed = cx.view.member(cx.config.node).is_some();
         let report = Report {
             token,
-            is_caught_up: caught_up(cx) >= cx.view.epoch,
+            is_caught_up: caught_up(cx) >= cx.view.epoch && !is_regaining_vote,
             is_drained: cx.standing.leftovers == Leftovers::Nothing && hints == Some(0),
             is_repaired: unrepairable.as_ref().is_some_and(Vec::is_empty),
             work: cx.pages

@@ -132,7 +132,7 @@ impl Node {
                 if !self.transfer.finish(cx, epoch) {
                     self.restart_transfer();
                 }
-                self.membership.agreement.schedule_settling(&mut self.cx);
+                self.membership.agreement.caught_up(&mut self.cx);
             }
         }
     }
@@ -207,6 +207,7 @@ impl Node {
         if self.peers.end_start(&self.cx) {
             self.replica.change_actor(&mut self.cx);
         }
+        self.peers.update_clock_check(&mut self.cx);
         if !self.peers.is_starting() {
             for node in std::mem::take(&mut self.forsaken_early) {
                 self.forsake(node);

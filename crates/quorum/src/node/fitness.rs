@@ -14,9 +14,9 @@ const CLAIMED: &str = "the node is a cluster of its own, but a running cluster l
                        has lost its disk, give up its new data and start it with a seed on empty storage";
 pub(crate) const JOINING: &str = "the node is not a member yet; adding it needs all members to be up";
 pub(crate) const CLOCK_AHEAD: &str = "the node's clock is ahead of most other members' clocks by more than `Config::drift_max`, \
-                                      so they reject its last-writer-wins writes; synchronize the clocks";
-pub(crate) const CLOCK_BEHIND: &str = "the node's clock is behind most members' clocks by more than `Config::drift_max`, so its \
-                                       last-writer-wins writes cannot replace recent values; synchronize the clocks";
+                                      so it refuses last-writer-wins writes; synchronize the clocks";
+pub(crate) const CLOCK_BEHIND: &str = "the node's clock is behind most members' clocks by more than `Config::drift_max`, so it \
+                                       refuses last-writer-wins writes; synchronize the clocks";
 
 const BOOTSTRAPPING: &str =
     "the node is bootstrapping its cluster, and waits for the other initial members; start them";
@@ -43,6 +43,8 @@ impl Node {
             Some(self.why_behind())
         } else if self.peers.is_starting() {
             Some("the node is waiting for its peers' handshakes")
+        } else if self.membership.agreement.is_regaining_vote(&self.cx) {
+            Some("the node has finished its state transfer, and is regaining its vote on membership changes")
         } else if self.peers.clock_ahead().is_some() {
             Some(CLOCK_AHEAD)
         } else if self.peers.clock_behind().is_some() {

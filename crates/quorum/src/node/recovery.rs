@@ -22,7 +22,7 @@ use super::reconfigure::Origin;
 use crate::maintenance::state_transfer::{Checkpoint, Lost, StateTransfer};
 use crate::maintenance::storage_scan::Maintenance;
 use crate::replication::context::metadata::{Leftovers, Standing, Views};
-use crate::replication::context::{Ctx, Outbox};
+use crate::replication::context::{Backlog, ClockCheck, Ctx, Outbox};
 use crate::replication::membership::Membership;
 use crate::replication::peers::{Marks, Peers, origin};
 use crate::replication::replica::{Counters, DotsEntry, Replica};
@@ -33,7 +33,7 @@ use crate::types::envelope::losses::Losses;
 use crate::types::io::{
     STATE_ADDRESSES, STATE_CLOCK, STATE_DOTS, STATE_ENCODING, STATE_FEATURES, STATE_FILLING, STATE_FLOOR,
     STATE_JOINING, STATE_LOSSES, STATE_LOST, STATE_MARKS, STATE_ORDINALS, STATE_PLAN, STATE_ROSTER,
-    STATE_STANDING, STATE_UNMERGED, STATE_VIEW, STATE_VOTES,
+    STATE_STANDING, STATE_STOPPED, STATE_UNMERGED, STATE_VIEW, STATE_VOTES,
 };
 use crate::types::layout::Entry;
 use crate::types::message::{Epoch, Roster};
@@ -76,6 +76,11 @@ impl Node {
             states.restore(config.start, restored::Rename::of(&recovered.states));
         }
         let has_run_before = states.standing.is_some();
+        // After a crash, or on a snapshot of a running node, the storage may lack its last commits. Other replicas may hold the dots, tags
+        // and ballots of those commits, so the node continues under a new ID.
+        if has_run_before && !states.has_stopped_cleanly() {
+            states.counters.next_incarnation(boot);
+        }
         let store = recovered.store;
         let standing = states.standing.unwrap_or(Standing {
             is_caught_up: false,
@@ -94,7 +99,7 @@ impl Node {
             now,
             rng: Rng::from_seed(seed),
             clock: StampClock::new(states.clock, config.drift_max),
-            ordinals: Ordinals::new(store, states.ordinals),
+            ordinals: Ordinals::new(states.counters.actor(store), states.ordinals),
             view: View { epoch: 0, ..first.clone() },
             plan: None,
             pending_view: None,
@@ -108,7 +113,9 @@ impl Node {
             unanswered: BTreeMap::new(),
             unconfirmed: BTreeSet::new(),
             peer_clocks: BTreeMap::new(),
+            clock_check: ClockCheck::Pending,
             outbox: Outbox::new(boot),
+            backlog: Backlog::default(),
             counts: Default::default(),
             pages: 0,
             cap_max: usize::MAX,
@@ -201,6 +208,8 @@ impl Node {
             scans: Default::default(),
             #[cfg(feature = "procedures")]
             procedures: Default::default(),
+            #[cfg(feature = "driver")]
+            probe_at: Time::ZERO,
             may_stop: false,
             is_joining: false,
             forsaken_early: Vec::new(),
@@ -243,9 +252,15 @@ struct States {
     origin: origin::Origin,
     lost: Lost,
     is_joining: bool,
+    stopped: Option<BootId>,
 }
 
 impl States {
+    /// Whether the last process incarnation was shut down, and all its writes have survived.
+    fn has_stopped_cleanly(&self) -> bool {
+        self.stopped.is_some() && self.stopped == self.marks.as_ref().and_then(Marks::last_boot)
+    }
+
     /// Drops what a restored backup cannot vouch for.
     fn restore(&mut self, start: Start, rename: Option<restored::Rename>) {
         self.marks = None;
@@ -338,6 +353,7 @@ impl States {
             origin: origin::Origin::read(&recovered.states)?,
             lost: entries.read(STATE_LOST, Lost::decode)?.unwrap_or_default(),
             is_joining: entries.read(STATE_JOINING, |reader| reader.flag("joining"))?.unwrap_or_default(),
+            stopped: entries.read(STATE_STOPPED, Reader::u64)?.map(BootId::new),
         })
     }
 }
@@ -397,7 +413,7 @@ pub(crate) fn is_caught_up(recovered: &Recovered) -> bool {
     matches!(standing, Ok(Some(Standing { is_caught_up: true, .. })))
 }
 
-const OPTIONAL: [StateName; 10] = [
+const OPTIONAL: [StateName; 11] = [
     STATE_FEATURES,
     STATE_FILLING,
     STATE_ENCODING,
@@ -408,4 +424,5 @@ const OPTIONAL: [StateName; 10] = [
     STATE_LOST,
     STATE_JOINING,
     STATE_UNMERGED,
+    STATE_STOPPED,
 ];

@@ -13,6 +13,25 @@ impl Node {
     /// Tells the node which peers have passed the driver's last probe. An idle node has no other sign that a peer is down.
     pub(crate) fn report_working(&mut self, working: &BTreeSet<NodeId>) {
         self.cx.unconfirmed = self.cx.peers().into_iter().filter(|peer| !working.contains(peer)).collect();
+        // A peer also fails the probe if it is unhealthy or about to stop, and it then still serves as a replica.
+        let is_due = self.probe_at <= self.cx.now && !self.peers.is_starting();
+        if is_due && !self.is_majority(|node| !self.cx.unconfirmed.contains(&node)) {
+            self.probe_at = self.cx.now + PROBE_INTERVAL;
+            for peer in self.cx.unconfirmed.clone() {
+                self.cx.probe(peer);
+            }
+            self.flush();
+        }
+    }
+
+    /// Whether a majority of the members, this node included, answers.
+    pub(crate) fn reaches_majority(&self) -> bool {
+        self.is_majority(|node| !self.cx.is_unreachable(node))
+    }
+
+    fn is_majority(&self, counts: impl Fn(NodeId) -> bool) -> bool {
+        let members = &self.cx.view.members;
+        members.iter().filter(|member| counts(member.node)).count() > members.len() / 2
     }
 }
 
@@ -70,3 +89,5 @@ fn spare_among(members: &[Member], replicas: u8, working: &BTreeSet<NodeId>) -> 
     let hosts_left = if replicas == members.len() { hosts(&up) } else { spread.checked_sub(hosts(&down))? };
     Some(spare.min(hosts_left.checked_sub(spread.min(quorum))?))
 }
+
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);

@@ -1,5 +1,6 @@
 //! The state that all components of a node share: its configuration, cluster view, clocks and outbox.
 
+mod backlog;
 mod losses;
 pub(crate) mod metadata;
 mod outbox;
@@ -14,8 +15,10 @@ use quorate_storage::internal::clock::StampClock;
 use quorate_storage::io::Urgency;
 use quorate_storage::{Key, KeyspaceId};
 
+pub(crate) use self::backlog::Backlog;
 use self::metadata::{Leftovers, Standing};
 pub(crate) use self::outbox::{Asker, Deferred, Outbox};
+pub(crate) use self::time::ClockCheck;
 use crate::types::config::Config;
 use crate::types::crdt::DataType;
 use crate::types::envelope::control::Control;
@@ -68,7 +71,10 @@ pub(crate) struct Ctx {
     pub(crate) unconfirmed: BTreeSet<NodeId>,
     /// For each peer, the local time of the last handshake and the peer's wall clock then.
     pub(crate) peer_clocks: BTreeMap<NodeId, (Time, Time)>,
+    /// How this node's wall clock compares with those.
+    pub(crate) clock_check: ClockCheck,
     pub(crate) outbox: Outbox,
+    pub(crate) backlog: Backlog,
     pub(crate) counts: Progress,
     /// The pages that state transfer and the storage scan have handled.
     pub(crate) pages: u64,

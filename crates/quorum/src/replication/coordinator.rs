@@ -17,6 +17,7 @@
 //! A function that takes a `Box<Pending>` owns the operation. It must end by passing the operation on, by putting it back to wait
 //! ([`Coordinator::put`]) or by finishing it ([`Coordinator::finish`]).
 
+mod admission;
 mod background;
 mod causal;
 #[cfg_attr(not(feature = "consensus"), path = "coordinator/no_consensus.rs")]

@@ -178,7 +178,8 @@ impl Replica {
             self.waiting += 1;
             self.drain.ticket_issued(cx);
             let ticket = Ticket { boot: cx.boot, position: self.dot_requests.count };
-            return self.answer(cx, 0, from, call, ticket.to_answer());
+            let batch = if cx.is_storage_overdue() { self.pending_batch(cx) } else { 0 };
+            return self.answer(cx, batch, from, call, ticket.to_answer());
         }
         // The record shows the first request's value, or what has replaced it.
         let ask = if earlier.is_some() { Ask::Read } else { ask };
@@ -187,6 +188,17 @@ impl Replica {
             self.drain.write_admitted();
         }
         self.submit(cx, observer, request.key, Job::Request { from, call, ask });
+    }
+
+    /// A batch that becomes durable only after all the storage work so far.
+    ///
+    /// An update that goes to a stalled replica has an unknown outcome, so the ticket of a replica with overdue storage waits for this
+    /// batch. A refusal would instead fail the updates of a cluster whose disks are all slow.
+    fn pending_batch(&mut self, cx: &mut Ctx) -> u64 {
+        if cx.outbox.newest_unpersisted().is_none() {
+            self.counters.new_mark(cx);
+        }
+        cx.outbox.newest_unpersisted().expect("a new mark is a write")
     }
 
     /// Checks that this node may serve a request now.
@@ -230,6 +242,7 @@ impl Replica {
                 }
             },
             Entry::Vacant(slot) => {
+                cx.backlog.load_started(cx.now);
                 cx.outbox.push(Output::Load { key: slot.key().clone() });
                 slot.insert(Slot::Loading { epoch: cx.epoch, first: job, later: Vec::new() });
             }
@@ -268,6 +281,7 @@ impl Replica {
             }
             None => return,
         };
+        cx.backlog.load_ended(cx.now);
         let mut held = Held::load(bytes.map(|bytes| Stored::decode((&key).into(), bytes)));
         held.is_damaged |= held.bytes.as_ref().is_some_and(|bytes| cx.is_void(bytes));
         if held.is_damaged {

@@ -24,7 +24,7 @@ use tokio::sync::{oneshot, watch};
 use super::Detector;
 use super::commands::{Command, Commands};
 use super::disk::{self, Job, SharedHintCounts};
-use super::outage::Outage;
+use super::outage::{NO_QUORUM, Outage};
 use super::seeds::AddressBook;
 use crate::node::fitness::{JOINING, NEEDS_OPERATOR};
 use crate::node::{Node, Status};
@@ -288,6 +288,7 @@ impl Host for StoreHost {
             Request::Operate { mut operation, within, reply } => {
                 let id = self.await_reply(reply);
                 operation.deadline = now + within;
+                self.outage.started(&operation.action);
                 #[cfg(feature = "metrics")]
                 self.metrics.started(id, now);
                 cx.handle(Input::Operate { id, operation });
@@ -341,10 +342,11 @@ impl Host for StoreHost {
             cx.submit(Job::Write(write));
         }
         self.stop_checks.tick(cx.core(), cx.now(), self.unfit.borrow().is_none());
-        cx.core_mut().report_working(self.stop_checks.working());
         self.ticked = true;
         let wall = self.wall.reading();
         cx.handle(Input::Wall(wall));
+        // It may send a hello, which must carry the wall clock.
+        cx.core_mut().report_working(self.stop_checks.working());
         #[cfg(feature = "analysis")]
         if *self.times.borrow() != *cx.core().answer_times() {
             self.times.send_modify(|published| published.clone_from(cx.core().answer_times()));
@@ -365,7 +367,7 @@ impl Host for StoreHost {
         if let Some(sync) = self.disk.due_sync() {
             cx.submit(sync);
         }
-        let is_healthy = || self.health.responsive(cx.now()).is_ok() && cx.core().unfit().is_none();
+        let is_healthy = || why_unfit(cx.core(), &self.health, &self.outage, cx.now()).is_none();
         if let Some(write) = self.stop_checks.turn(cx.core(), cx.now(), is_healthy) {
             cx.submit(Job::Write(write));
         }
@@ -395,12 +397,10 @@ impl Host for StoreHost {
         // The counts of work in flight change in each turn, so they wait for a tick.
         if milestones != self.published || ticked {
             self.published = milestones;
-            let unfit = self.health.responsive(cx.now()).err().or(cx.core().unfit());
-            let outage = match self.outage.reason(now) {
-                Some(reason) if !self.stop_checks.reaches_enough(cx.core()) => Some(reason),
-                _ => None,
-            };
-            let unfit = unfit.or(outage);
+            // The peers do not get this reason. It depends on their health, so two nodes could keep each other unhealthy.
+            let is_failing = self.outage.is_failing(now) && !self.stop_checks.reaches_enough(cx.core());
+            let unfit =
+                why_unfit(cx.core(), &self.health, &self.outage, now).or(is_failing.then_some(NO_QUORUM));
             // A change of health wakes the watchers too.
             let has_health_changed = self.unfit.send_replace(unfit) != unfit;
             self.publisher.update_status(|old| std::mem::replace(old, status) != *old || has_health_changed);
@@ -411,7 +411,7 @@ impl Host for StoreHost {
     }
 
     fn shutdown(&mut self, cx: &mut Context<'_, Self>) {
-        cx.core_mut().flush_marks();
+        cx.core_mut().shut_down();
         cx.submit(Job::Sync);
         cx.stop(Stop::Shutdown);
     }
@@ -420,6 +420,12 @@ impl Host for StoreHost {
         StopReason::of(stop.clone()).log(self.events.node);
         self.stop_checks.close()
     }
+}
+
+/// Why the node is unhealthy, for its clients, its peers and its operator alike.
+fn why_unfit(core: &Node, storage: &HealthChecks, outage: &Outage, now: Time) -> Option<&'static str> {
+    let lacks_quorum = || (outage.needs_majority(now) && !core.reaches_majority()).then_some(NO_QUORUM);
+    storage.responsive(now).err().or_else(|| core.unfit()).or_else(lacks_quorum)
 }
 
 fn progress(core: &Node, hints: &SharedHintCounts) -> Progress {

@@ -1,4 +1,6 @@
 //! Opens keyspace handles and sessions.
+//!
+//! The released methods cannot become generic over the keyspace: `store.causal("carts".into())` would no longer compile.
 
 use quorate_storage::KeyspaceId;
 
@@ -29,6 +31,15 @@ impl Store {
         self.handle(keyspace, Kind::Plain(Manner::LastWriter)).map(LastWriter)
     }
 
+    /// As [`last_writer`](Self::last_writer), for a keyspace with a name.
+    ///
+    /// # Errors
+    ///
+    /// As for [`last_writer`](Self::last_writer).
+    pub fn last_writer_named(&self, name: &str) -> Result<LastWriter, KeyspaceError> {
+        self.last_writer(name.into())
+    }
+
     /// Returns a handle to a causal keyspace, which keeps concurrent writes as siblings.
     ///
     /// # Errors
@@ -38,6 +49,15 @@ impl Store {
         self.handle(keyspace, Kind::Plain(Manner::Causal)).map(Causal)
     }
 
+    /// As [`causal`](Self::causal), for a keyspace with a name.
+    ///
+    /// # Errors
+    ///
+    /// As for [`causal`](Self::causal).
+    pub fn causal_named(&self, name: &str) -> Result<Causal, KeyspaceError> {
+        self.causal(name.into())
+    }
+
     /// Returns a handle to a keyspace of linearizable registers.
     ///
     /// # Errors
@@ -45,6 +65,15 @@ impl Store {
     /// Fails if the keyspace is not in [`Config::keyspaces`](crate::Config::keyspaces) or has another mode.
     pub fn register(&self, keyspace: KeyspaceId) -> Result<Register, KeyspaceError> {
         self.handle(keyspace, Kind::Plain(Manner::Register)).map(Register)
+    }
+
+    /// As [`register`](Self::register), for a keyspace with a name.
+    ///
+    /// # Errors
+    ///
+    /// As for [`register`](Self::register).
+    pub fn register_named(&self, name: &str) -> Result<Register, KeyspaceError> {
+        self.register(name.into())
     }
 
     /// Creates an empty session.

@@ -135,6 +135,21 @@ pub enum Error {
         /// The difference between the clocks, at their last comparison.
         behind: Duration,
     },
+    /// The coordinator has refused a last-writer-wins write, because its clock differs from most members' clocks by more than
+    /// [`Config::drift_max`](crate::Config::drift_max). Nothing was stored. A remote client tries the other
+    /// nodes, and reports this error as [`Refusal::Drift`].
+    #[error(
+        "write refused with no effect: the coordinator's clock is {drift:.1?} {} the others, which exceeds \
+         `Config::drift_max`; synchronize the clocks, or write through another node",
+        if *.is_ahead { "ahead of" } else { "behind" }
+    )]
+    #[non_exhaustive]
+    WrongClock {
+        /// The difference between the clocks, at their last comparison.
+        drift: Duration,
+        /// Whether the coordinator's clock is the later one.
+        is_ahead: bool,
+    },
 }
 
 impl Error {
@@ -151,6 +166,7 @@ impl Error {
             | Self::SessionExpired
             | Self::Mismatch { .. }
             | Self::Unsupported { .. }
+            | Self::WrongClock { .. }
             | Self::TooLate => Outcome::NotDone,
         }
     }
@@ -190,8 +206,9 @@ pub enum Refusal {
     /// The replica's queue is full.
     #[error("the replica is overloaded; retry later")]
     Overloaded,
-    /// A timestamp is more than [`Config::drift_max`](crate::Config::drift_max) in the future.
-    #[error("a timestamp is more than `Config::drift_max` in the future; synchronize the nodes' clocks")]
+    /// A timestamp is more than [`Config::drift_max`](crate::Config::drift_max) in the future, or the coordinator's clock is wrong
+    /// by more than that.
+    #[error("a timestamp or clock is off by more than `Config::drift_max`; synchronize the nodes' clocks")]
     Drift,
     /// The record would have too many siblings or bytes.
     #[error(

@@ -201,6 +201,8 @@ pub(crate) const STATE_FEATURES: StateName = StateName(19);
 pub(crate) const STATE_UNMERGED: StateName = StateName(20);
 /// The keyspaces and their names.
 pub(crate) const STATE_CATALOG: StateName = StateName(21);
+/// The 8-byte ID of the last process incarnation that was shut down. It is that incarnation's last write.
+pub(crate) const STATE_STOPPED: StateName = StateName(22);
 
 /// An event for logs and metrics.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -25,6 +25,8 @@ pub enum Manner {
     /// replicas report that they held a later value before the write was sent, or all hold one of the same millisecond,
     /// it is repeated with a new timestamp.
     ///
+    /// A node that knows that its clock is wrong by more than [`Config::drift_max`](crate::Config::drift_max) refuses these writes.
+    ///
     /// With clock skew up to [`Config::drift_max`](crate::Config::drift_max), these anomalies remain:
     ///
     /// - The write is still lost if the earlier one reached the replicas less than one response time before.

@@ -21,7 +21,7 @@ use quorate_storage::{Key, KeyspaceId, Recovered, Scanned, StateName, Write};
 
 pub(crate) type Outcome = Result<Success, Error>;
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, PartialEq, Debug, Default)]
 pub(crate) struct Disk {
     pub(crate) records: BTreeMap<Key, Bytes>,
     pub(crate) states: BTreeMap<StateName, Bytes>,

@@ -1,3 +1,4 @@
+use quorate_core::Outcome;
 use quorate_quorum::Level;
 use quorate_quorum::error::{Error, StoreError};
 
@@ -113,26 +114,28 @@ async fn an_expired_value_is_not_read_through_a_slow_clock() {
     assert_eq!(cluster.sessions(3).get("ada").await, Ok(None));
 }
 
+/// Once the node knows that its clock is wrong, it stores nothing.
 #[tokio::test(start_paused = true)]
 async fn a_write_that_a_slow_clock_makes_lose_is_not_acknowledged() {
     let cluster = with_a_slow_clock().await;
     cluster.sessions(1).put_with_ttl("ada", "value", 10 * SECOND).await.unwrap();
-    sleep(SECOND).await;
     let slow = cluster.sessions(3);
-    for result in [slow.put_with_ttl("ada", "value", HOUR).await, slow.delete("ada").await] {
-        let error = result.unwrap_err();
-        assert!(error.to_string().contains("clock is 3600.0s behind"), "{error}");
+    for (wait, outcome) in [(SECOND / 100, Outcome::Unknown), (2 * SECOND, Outcome::NotDone)] {
+        sleep(wait).await;
+        for result in [slow.put_with_ttl("ada", "value", HOUR).await, slow.delete("ada").await] {
+            let error = result.unwrap_err();
+            assert!(error.to_string().contains("clock is 3600.0s behind"), "{error}");
+            assert_eq!(error.outcome(), outcome);
+        }
     }
 }
 
+/// The node has yet to confirm that its clock is wrong.
 #[tokio::test(start_paused = true)]
 async fn a_write_through_a_slow_clock_may_lose_to_a_concurrent_one() {
     let cluster = with_a_slow_clock().await;
     let right = cluster.sessions(1);
     let slow = cluster.sessions(3).at(Level::ALL);
-    right.put("first", "value").await.unwrap();
-    slow.put("second", "value").await.unwrap();
-    sleep(SECOND).await;
     right.put("first", "value").await.unwrap();
     slow.put("second", "value").await.unwrap();
 

@@ -10,6 +10,7 @@ mod drain;
 mod expiry;
 mod ranges;
 mod sets;
+mod unwell;
 mod upgrade;
 
 use std::collections::BTreeMap;

@@ -50,7 +50,7 @@ async fn a_node_with_a_fast_clock_is_unhealthy_and_both_messages_name_the_drift(
 
     let error = names(&stores[0]).put("key", "value").await.unwrap_err();
     assert!(error.to_string().contains("clock is 1.0s ahead"), "{error}");
-    assert_eq!(error.outcome(), Outcome::Unknown);
+    assert_eq!(error.outcome(), Outcome::NotDone);
 
     offsets[0].store(0, Relaxed);
     sleep(NOTICED).await;

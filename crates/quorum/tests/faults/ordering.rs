@@ -62,8 +62,11 @@ async fn a_deletion_stamped_a_year_ahead_neither_spreads_nor_hides_later_writes(
     write_keys(&stores[0], Level::ALL).await;
     tokio::join!(stores[0].shutdown(), stores[2].shutdown());
     let ahead = Wall(network.wall.0, network.wall.1 + Duration::from_secs(365 * 24 * 3600));
+    // Only a node that reaches no peer does not know that its clock is wrong.
+    network.links.isolate(1.into());
     let broken = network.builder(&disks[0], config(1, &view(3))).wall(ahead).start().await.unwrap();
     names(&broken).at(Level::ONE).delete("0").await.unwrap();
+    network.links.mend_all();
     let wiped = network.start(&disk(13), config(3, &view(3))).await;
     wiped.filled().await.unwrap();
     assert!(network.has_refused("far future"));

@@ -112,13 +112,14 @@ async fn a_node_with_a_slow_clock_gets_the_newer_of_two_doubted_records() {
 async fn a_refused_write_from_a_fast_clock_does_not_spread_when_its_replica_leaves() {
     let network = Network::new();
     let fast = Wall(network.wall.0, network.wall.1 + 365 * DAY);
-    let (disks, mut stores) = ([1, 2, 3].map(disk), Vec::new());
-    for (node, disk) in (1..).zip(&disks) {
-        let builder = network.builder(disk, Config { start: Start::Found, ..config(node, &view(3)) });
-        stores.push(builder.wall(if node < 3 { network.wall } else { fast }).start().await.unwrap());
-    }
-    settle().await;
-    names(&stores[2]).put("key", "bad").await.unwrap_err();
+    let disks = [1, 2, 3].map(disk);
+    let mut stores = network.bootstrap(&disks, &view(3)).await;
+    stores[2].shutdown().await;
+    // Only a node that reaches no peer does not know that its clock is wrong.
+    network.links.isolate(3.into());
+    stores[2] = network.builder(&disks[2], config(3, &view(3))).wall(fast).start().await.unwrap();
+    names(&stores[2]).at(Level::ONE).put("key", "bad").await.unwrap();
+    network.links.mend_all();
     names(&stores[0]).put("key", "good").await.unwrap();
     sleep(GRACE).await;
     assert_eq!(stores[0].remove_node(3).await.unwrap().lost_keys, [Key::new(NAMES, "key")]);

@@ -39,7 +39,10 @@ struct Write {
     begun: usize,
     /// When it was acknowledged.
     acked: Option<usize>,
+    /// When its client got an answer, even one with an unknown outcome. The write had its timestamp by then.
+    ended: Option<usize>,
     has_failed: bool,
+    ttl: Option<Duration>,
 }
 
 #[derive(Debug)]
@@ -70,7 +73,18 @@ impl Carts {
     ) -> usize {
         let (place, begun) = (self.writes.len(), self.moment(now));
         self.by_value.extend(value.map(|value| (value, place)));
-        self.writes.push(Write { key, value, replaces, level, past, begun, acked: None, has_failed: false });
+        self.writes.push(Write {
+            key,
+            value,
+            replaces,
+            level,
+            past,
+            begun,
+            acked: None,
+            ended: None,
+            has_failed: false,
+            ttl: None,
+        });
         place
     }
 
@@ -78,6 +92,15 @@ impl Carts {
         let now = self.moment(now);
         let write = &mut self.writes[write];
         (write.acked, write.has_failed) = (acked.then_some(now), !acked);
+        write.ended = Some(now);
+    }
+
+    pub(crate) fn left_unknown(&mut self, now: Time, write: usize) {
+        self.writes[write].ended = Some(self.moment(now));
+    }
+
+    pub(crate) fn set_ttl(&mut self, write: usize, ttl: Option<Duration>) {
+        self.writes[write].ttl = ttl;
     }
 
     /// Adds the values that a session has read to its causal past.
@@ -119,6 +142,13 @@ impl Carts {
                 if written.key != read.key || written.has_failed {
                     let detail = format!("{value} of key {} was read of key {}", written.key, read.key);
                     return Err(Violation::new("what failed is not seen", detail));
+                }
+                let expiry = written.ended.zip(written.ttl).map(|(ended, ttl)| self.times[ended] + ttl);
+                if expiry.is_some_and(|expiry| expiry + EXPIRY_SKEW < self.times[read.begun]) {
+                    return Err(Violation::new(
+                        "an expired value is not read",
+                        format!("{written:?}\n{read:?}"),
+                    ));
                 }
             }
             for (place, write) in self.writes.iter().enumerate().filter(|(_, write)| write.key == read.key) {
@@ -163,12 +193,17 @@ impl Carts {
         }
         let is_lost = if self.is_last_writer {
             !self.writes.iter().any(|shown| {
-                let is_shown = shown.key == read.key && shown.value == read.values.first().copied();
-                let is_earlier = |acked: usize| self.times[acked] + SKEW < self.times[write.begun];
+                let may_have_expired = shown
+                    .ttl
+                    .is_some_and(|ttl| self.times[shown.begun] + ttl <= self.times[read.ended] + EXPIRY_SKEW);
+                let matches = shown.value == read.values.first().copied()
+                    || (read.values.is_empty() && may_have_expired);
+                let is_shown = shown.key == read.key && matches;
+                let is_earlier = |ended: usize| self.times[ended] + SKEW < self.times[write.begun];
                 is_shown
                     && !shown.has_failed
                     && shown.begun < read.ended
-                    && !shown.acked.is_some_and(is_earlier)
+                    && !shown.ended.is_some_and(is_earlier)
             })
         } else {
             write.value.is_some_and(|value| !self.is_visible(value, read, &mut BTreeSet::new()))
@@ -195,3 +230,5 @@ impl Carts {
 
 /// How far timestamps can be from true time, in both directions together.
 const SKEW: Duration = Duration::from_millis(1000);
+/// The same for an expiry. A node may go by its peers' clocks, which it extrapolates with a drifting timer.
+const EXPIRY_SKEW: Duration = Duration::from_secs(2);

@@ -41,6 +41,12 @@ pub(crate) struct Clients {
     values: i64,
     rng: Rng,
     pub(crate) mood: Mood,
+    /// Whether all operations are at `QUORUM`.
+    pub(crate) needs_quorum: bool,
+    /// Whether a read at `QUORUM` promises no more than one at `ONE`.
+    pub(crate) expects_stale_reads: bool,
+    /// The number of answers with an unknown outcome.
+    pub(crate) unknown: u64,
 }
 
 /// What the clients are doing.
@@ -113,6 +119,9 @@ impl Clients {
             values: 0,
             rng,
             mood: Mood::Mixed,
+            needs_quorum: false,
+            expects_stale_reads: false,
+            unknown: 0,
         }
     }
 
@@ -204,8 +213,8 @@ impl Clients {
         let text = |number: i64| Bytes::from(format!("{number:<0$}", options.value_bytes));
         let value = new.map(text);
         let is_quorum = (self.rng.chance(500_000) || !options.sessions) && self.isolated.is_none();
-        let is_weak = options.weak_writes && !reads && self.rng.chance(500_000);
-        let level = if is_quorum && !is_weak { Level::QUORUM } else { Level::ONE };
+        let is_weak = options.weak_writes && !reads && self.rng.chance(500_000) && !self.needs_quorum;
+        let level = if (is_quorum && !is_weak) || self.needs_quorum { Level::QUORUM } else { Level::ONE };
         let (action, call) = match (options.keyspace, reads) {
             (REGISTER, true) => (Action::ReadRegister, Call::Read),
             (REGISTER, false) => (Action::WriteRegister { value }, Call::Write(number(new))),
@@ -228,6 +237,7 @@ impl Clients {
             }
         };
         let mut amount = 0;
+        let mut ttl = None;
         let mut cover = match &action {
             Action::Put { context, .. } if *context != Context::default() => known.cover,
             _ => Cover::default(),
@@ -242,6 +252,14 @@ impl Clients {
                 let (update, removed) = data_types::update(options.keyspace, known.state, new, &mut self.rng);
                 cover = removed;
                 update.into_action(level)
+            }
+            Action::Put { value: Some(value), .. }
+                if !options.ttl_max.is_zero() && self.rng.chance(800_000) =>
+            {
+                cover.clear();
+                let life = self.rng.duration(Duration::from_millis(1)..options.ttl_max);
+                ttl = Some(life);
+                Action::put_with_ttl(level, value, life)
             }
             Action::Put { value, context, .. } if is_weak && self.rng.chance(500_000) => {
                 Action::PutSloppy { sloppy: Sloppy { nodes: 2 }, value, context }
@@ -272,9 +290,14 @@ impl Clients {
                 });
                 What::Increment(self.counters.increments.len() - 1)
             }
+            (true, true) if self.expects_stale_reads => {
+                What::Look(self.carts.moment(world.now()), Level::ONE)
+            }
             (true, true) => What::Look(self.carts.moment(world.now()), level),
             (true, false) => {
-                What::Fill(self.carts.write(world.now(), key, new, cover, level, client.past.clone()))
+                let write = self.carts.write(world.now(), key, new, cover, level, client.past.clone());
+                self.carts.set_ttl(write, ttl);
+                What::Fill(write)
             }
             _ => {
                 let ticket = self.recorder.invoke(client.process, Value::from(key as i64), call.clone());
@@ -317,6 +340,10 @@ impl Clients {
         self.error = outcome.as_ref().err().cloned();
         let is_unknown = matches!(&outcome, Err(error) if error.outcome() == Effect::Unknown);
         if is_unknown {
+            self.unknown += 1;
+            if let Some(Asked { what: What::Fill(write), .. }) = self.clients[place].asked {
+                self.carts.left_unknown(now, write);
+            }
             // It may still take effect.
             self.open.insert(id, place);
             self.give_up(place);

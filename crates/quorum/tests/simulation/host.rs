@@ -12,10 +12,11 @@ use quorate_quorum::procedure::{Procedure, ProcedureId};
 use quorate_quorum::protocol::{Input, Message, Node as Replica, Operation, OperationId, Output, Success};
 use quorate_quorum::{View, wire};
 use quorate_sim::{Action, DiskPromise, Event, Node, Start, Violation, WallClock};
-use quorate_storage::Key;
 use quorate_storage::io::WriteId;
+use quorate_storage::{Key, Storage};
 
 use super::disk::Disk;
+use super::journal::JournaledFile;
 use super::operator::{Board, Mounted};
 use super::options::{CLOCK_OFFSETS, Options};
 
@@ -27,6 +28,8 @@ pub(crate) struct Host {
     node: NodeId,
     core: Replica,
     disk: Disk,
+    /// It has the same contents as `disk`.
+    file: Option<JournaledFile>,
     shelf: Shelf,
     wall: WallClock,
     rng: Rng,
@@ -71,13 +74,26 @@ pub(crate) enum Task {
 impl Host {
     pub(crate) fn start(start: Start<Self>, board: &Board, options: &Rc<Options>) -> Result<Self, Violation> {
         let Start { node, life, now, previous, mut rng, wall, .. } = start;
+        let mut file = None;
         let mut disk = match previous {
-            Some(previous) => previous.disk,
+            Some(previous) => {
+                file = previous.file;
+                previous.disk
+            }
             None => Disk::new(&mut rng),
         };
+        if let Some(open) = file.take() {
+            // redb keeps no batch that was not synced.
+            disk.writes.clear();
+            file = Some(open.crash(&disk.durable, options.keyspace)?);
+        }
         disk.crash(&mut rng);
+        let own = disk.durable.clone();
         let mut notes = board.notes();
         let mounted = if life > 0 { notes.mount(node, &mut disk, options, &mut rng)? } else { Mounted::Own };
+        if options.journal && (file.is_none() || disk.durable != own) {
+            file = Some(JournaledFile::with(&disk.durable));
+        }
         let is_founder = life == 0 && options.first.is_member(node);
         let is_stranger = mounted == Mounted::Foreign;
         // With procedures, no one edits a configuration. New storage gets the view from a seed.
@@ -112,6 +128,7 @@ impl Host {
             node,
             core,
             disk,
+            file,
             shelf,
             wall,
             rng,
@@ -147,6 +164,10 @@ impl Host {
         !self.turning && self.disk.writes.is_empty()
     }
 
+    pub(crate) fn has_unsynced_writes(&self) -> bool {
+        !self.disk.writes.is_empty()
+    }
+
     pub(crate) fn copy_disk(&self) -> Disk {
         self.disk.copy()
     }
@@ -169,6 +190,12 @@ impl Host {
             self.input(Input::Replay { id, owner, key, record });
         }
         self.core.report_hints(self.shelf.len());
+        if let Some(file) = &self.file {
+            // A health check moves records out of the journal. It also syncs, which the model would miss.
+            if self.disk.writes.is_empty() && self.rng.chance(50_000) {
+                file.storage.check_health().expect("the file is intact");
+            }
+        }
     }
 
     fn input(&mut self, input: Input) {
@@ -197,16 +224,27 @@ impl Host {
             Output::Send { to, message, .. } => self.send(to, message),
             Output::Persist { id, batch } => {
                 self.disk.seen.apply(&batch);
+                if let Some(file) = &mut self.file {
+                    file.storage.write(&batch).expect("the file is writable");
+                }
                 self.disk.writes.push_back((id, batch));
                 let delay = self.rng.duration(Duration::from_micros(50)..self.options.sync_max);
                 self.actions.push_back(Action::After { delay, task: Task::Synced(id) });
             }
             Output::Load { key } => {
-                let record = self.disk.seen.records.get(&key).cloned();
+                let record = match &self.file {
+                    Some(file) => file.storage.get(&key).expect("the file is readable"),
+                    None => self.disk.seen.records.get(&key).cloned(),
+                };
                 self.read(Input::Loaded { key, record });
             }
             Output::Scan { id, keyspace, from, bytes_max } => {
-                let scanned = self.disk.seen.scan(keyspace, &from, bytes_max);
+                let scanned = match &self.file {
+                    Some(file) => {
+                        file.storage.scan(keyspace, &from, bytes_max).expect("the file is readable")
+                    }
+                    None => self.disk.seen.scan(keyspace, &from, bytes_max),
+                };
                 self.read(Input::Scanned { id, scanned });
             }
             Output::KeepHint { id, owner, key, record } => {
@@ -241,11 +279,31 @@ impl Host {
 
     /// Delivers the result of a read immediately or after a delay.
     fn read(&mut self, input: Input) {
+        if self.is_stalled() {
+            return self.actions.push_back(Action::After { delay: STALL_POLL, task: Task::Read(input) });
+        }
         if self.options.read_max.is_zero() {
             return self.input(input);
         }
         let delay = self.rng.duration(Duration::ZERO..self.options.read_max);
         self.actions.push_back(Action::After { delay, task: Task::Read(input) });
+    }
+
+    fn is_stalled(&self) -> bool {
+        self.board.notes().stalled == Some(self.node)
+    }
+
+    /// Makes the writes up to `id` durable.
+    fn sync(&mut self, id: WriteId) {
+        let mut count = self.disk.writes.partition_point(|(write, _)| *write <= id);
+        if let (Some(file), 1..) = (&mut self.file, count) {
+            // The sync of a file also covers the later writes.
+            file.storage.sync().expect("the file is writable");
+            count = self.disk.writes.len();
+        }
+        for (_, batch) in self.disk.writes.drain(..count) {
+            self.disk.durable.apply(&batch);
+        }
     }
 }
 
@@ -274,13 +332,12 @@ impl Node for Host {
                 self.procedures.insert(self.core.start_procedure(now, procedure.clone()), procedure);
             }
             Event::Task(Task::Forsake(node)) => self.input(Input::Forsake(node)),
+            Event::Task(task @ (Task::Read(_) | Task::Synced(_))) if self.is_stalled() => {
+                self.actions.push_back(Action::After { delay: STALL_POLL, task });
+            }
             Event::Task(Task::Read(input)) => self.input(input),
             Event::Task(Task::Synced(id)) => {
-                while self.disk.writes.front().is_some_and(|(write, _)| *write <= id) {
-                    if let Some((_, batch)) = self.disk.writes.pop_front() {
-                        self.disk.durable.apply(&batch);
-                    }
-                }
+                self.sync(id);
                 if self.options.losses > 0 && !self.is_stranger {
                     self.board.notes().metadata.insert(self.core.status().node, self.disk.recovered());
                 }
@@ -321,3 +378,6 @@ impl Node for Host {
         DiskPromise { stalls: true, ..DiskPromise::default() }
     }
 }
+
+/// How often a stalled disk checks whether it may go on.
+const STALL_POLL: Duration = Duration::from_millis(200);

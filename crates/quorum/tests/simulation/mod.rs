@@ -9,13 +9,14 @@ mod clients;
 mod data_types;
 mod disk;
 mod host;
+mod journal;
 mod operator;
 mod options;
 mod scenario;
 
 use quorate_sim::Seeds;
 
-use self::options::{CART_SESSIONS, DATA_TYPES, MODES};
+use self::options::{CART_SESSIONS, CRDTS, DATA_TYPES, MODES};
 use self::scenario::simulate;
 
 #[test]
@@ -38,14 +39,14 @@ fn a_late_page_revives_no_deleted_value() {
 /// A hint of a map waits while the replicas compact that map twice.
 #[test]
 fn a_hint_of_a_compacted_generation_leaves_its_queue() {
-    Seeds::exactly(940_500..940_501, REPLAY).check(|run| simulate(run, DATA_TYPES));
+    Seeds::exactly(940_500..940_501, REPLAY).check(|run| simulate(run, CRDTS));
 }
 
 /// A node returns after all stores were replaced, and takes its peers for another cluster. The store then shrinks to one
 /// member, which must not suspect that it has bootstrapped by mistake.
 #[test]
 fn a_store_that_shrinks_to_one_member_ignores_an_earlier_claim() {
-    Seeds::exactly(941_212..941_213, REPLAY).check(|run| simulate(run, DATA_TYPES));
+    Seeds::exactly(941_212..941_213, REPLAY).check(|run| simulate(run, CRDTS));
 }
 
 #[test]

@@ -68,6 +68,8 @@ pub(crate) struct Notes {
     pub(crate) made: Vec<Mistake>,
     /// The wall clocks that may be wrong.
     pub(crate) clock_offsets: BTreeMap<NodeId, Duration>,
+    /// The node whose disk completes no work.
+    pub(crate) stalled: Option<NodeId>,
     /// Whether a node has reported that a key may have lost its latest write.
     pub(crate) has_named_loss: bool,
     /// Each node's durable metadata.
@@ -92,6 +94,7 @@ impl Board {
             losses,
             made: Vec::new(),
             clock_offsets: BTreeMap::new(),
+            stalled: None,
             has_named_loss: false,
             metadata: BTreeMap::new(),
             full: BTreeMap::new(),

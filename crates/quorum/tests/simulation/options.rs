@@ -22,7 +22,11 @@ pub(crate) const COUNTERS: KeyspaceId = KeyspaceId::new(7);
 /// The workloads, each repeated according to its weight.
 pub(crate) const MODES: &[&str] =
     &["latest", LATEST_DELETES, "carts", "carts", CART_SESSIONS, "register", "register", "consensus"];
-pub(crate) const DATA_TYPES: &[&str] = &["sets", "maps", "counters"];
+pub(crate) const CRDTS: &[&str] = &["sets", "maps", "counters"];
+/// These runs also have nodes that are unwell but still answer, and some use real files.
+pub(crate) const DATA_TYPES: &[&str] = &["sets", "maps", "counters", EXPIRING];
+/// Last-writer keys whose values mostly have a time to live.
+const EXPIRING: &str = "expiring";
 /// Last-writer keys that are also deleted, without sessions.
 const LATEST_DELETES: &str = "latest_deletes";
 /// Causal keys that sessions read and write.
@@ -81,6 +85,14 @@ pub(crate) struct Options {
     pub(crate) damage: bool,
     /// Whether the clocks are days apart from the start. Last-writer-wins writes and sessions rule that out.
     pub(crate) offset_clocks: bool,
+    /// Whether one node of the quiet cluster gets a clock that is 30 s fast, has its disk stall, or loses its last commits.
+    pub(crate) fast_clock: bool,
+    pub(crate) stalled_disk: bool,
+    pub(crate) lost_commits: bool,
+    /// The longest time to live; zero if no value expires.
+    pub(crate) ttl_max: Duration,
+    /// Whether the nodes keep their data in redb files with a journal.
+    pub(crate) journal: bool,
     /// The limit on each of a node's internal caps.
     pub(crate) cap_max: usize,
     /// Whether the operator cancels some changes.
@@ -130,7 +142,7 @@ impl Options {
         let name = swarm.pick("keyspace", modes);
         let sessions = matches!(name, "latest" | CART_SESSIONS);
         let keyspace = match name {
-            "latest" | LATEST_DELETES => LATEST,
+            "latest" | LATEST_DELETES | EXPIRING => LATEST,
             "carts" | CART_SESSIONS => CARTS,
             "register" => REGISTER,
             "sets" => SETS,
@@ -161,12 +173,25 @@ impl Options {
         let think_max = chaos * clients as u32 * swarm.pick("leisure", &[1, 2]) / operations as u32;
         let bytes_per_second = swarm.pick("bytes_per_second", &[0, 0, 0, 100_000, 1_250_000]);
         let is_large = bytes_per_second > 1_000_000 && keyspace != CARTS && !sessions;
+        let has_data_types = modes == DATA_TYPES;
+        let expires = name == EXPIRING;
         Self {
+            fast_clock: has_data_types && swarm.chance("fast_clock", if expires { 800_000 } else { 200_000 }),
+            stalled_disk: has_data_types && swarm.chance("stalled_disk", 400_000),
+            lost_commits: has_data_types && swarm.chance("lost_commits", 600_000),
+            ttl_max: if expires {
+                ms(swarm.pick("ttl_max_ms", &[500, 5_000, 20_000]))
+            } else {
+                Duration::ZERO
+            },
+            // Windows does not let an open file be copied.
+            journal: has_data_types && cfg!(unix) && swarm.chance("journal", 100_000),
             procedures,
             long_change,
             old_volumes: procedures && swarm.chance("old_volumes", 500_000),
             restores: procedures && swarm.chance("restores", 500_000),
-            wrong_clocks: procedures && swarm.chance("wrong_clocks", 300_000),
+            // Most clocks may be days ahead, and values would then expire.
+            wrong_clocks: procedures && !expires && swarm.chance("wrong_clocks", 300_000),
             damage: procedures && swarm.chance("damage", 500_000),
             offset_clocks: keyspace != LATEST && !sessions && swarm.chance("offset_clocks", 250_000),
             cap_max: swarm.pick("cap_max", &[1, 2, usize::MAX, usize::MAX]),

@@ -3,6 +3,7 @@
 mod epilogue;
 mod mishaps;
 mod procedures;
+mod unwell;
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -81,6 +82,7 @@ pub(crate) fn simulate_counting(run: &mut Run, modes: &[&str]) -> Result<Vec<Mis
     if cluster.options.wrong_clocks {
         cluster.move_under_wrong_clocks()?;
     }
+    cluster.make_nodes_unwell()?;
     cluster.epilogue()?;
     if !has_named_loss {
         cluster.judge(run)?;
@@ -300,6 +302,7 @@ impl Scenario {
                 format!("{:?} of {:?}\n{}", lacks, lacks.map(|key| owners(&view, key)), states.join("\n"));
             return Err(Violation::new("replicas converge", detail));
         }
+        self.clients.expects_stale_reads = false;
         if options.keeps_all() && !options.compacts_without_former_replicas() {
             self.clients.carts.converged = Some(self.clients.carts.moment(self.world.now()));
         }

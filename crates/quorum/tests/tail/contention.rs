@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use bytes::Bytes;
 use quorate_core::{NodeId, Rng, Time};
 use quorate_quorum::config::AskFirst;
 use quorate_quorum::protocol::{Action, Change, Input, Message, Operation, OperationId};
@@ -69,6 +70,67 @@ fn nodes_that_change_one_register_all_get_their_turn() {
                 ((1..=setters).map(|node| done(&node)).min(), (1..=setters).map(|node| done(&node)).max());
             assert!(4 * least.unwrap_or(0) >= most.unwrap_or(0), "{tallies:?}");
             assert!(tallies.values().all(|tally| 20 * tally.failed <= tally.done), "{tallies:?}");
+        }
+    }
+}
+
+/// Each client reads the key and then changes it, through one of `nodes` nodes, at a round trip of about 20 ms.
+fn contend_as_clients(nodes: u64, clients: u64, change: MakeChange, span: Duration) -> Tally {
+    let mut world = World::found(nodes, AskFirst::Everyone, way::<8_000>);
+    let end = world.now + span;
+    let mut last = 0;
+    let mut running: BTreeMap<u64, Call> = BTreeMap::new();
+    let mut tally = Tally::default();
+    while world.now < end {
+        for client in 0..clients {
+            let mut is_read = true;
+            if let Some(call) = running.get(&client) {
+                let Some(is_done) = world.replied.remove(&call.id) else { continue };
+                tally.done += u32::from(is_done);
+                tally.failed += u32::from(!is_done);
+                tally.longest = tally.longest.max(world.now.since(call.began));
+                is_read = !call.is_read;
+            }
+            last += 1;
+            let id = OperationId(last);
+            let node = NodeId::new(1 + client % nodes);
+            let seen = world.values.get(&node).cloned().flatten();
+            let action = Action::Change(if is_read {
+                Change::Read
+            } else {
+                change(seen, Some(last.to_string().into()))
+            });
+            let deadline = world.now + Duration::from_secs(5);
+            let operation = Operation { key: Key::new(CONSENSUS, "lock"), action, deadline, session: None };
+            running.insert(client, Call { id, began: world.now, is_read });
+            world.input(node, Input::Operate { id, operation });
+        }
+        while world.replied.is_empty() {
+            world.step();
+        }
+    }
+    println!("{clients} clients on {nodes} nodes in {span:?}: {tally:?}");
+    tally
+}
+
+/// From the value that was read and the new value.
+type MakeChange = fn(Option<Bytes>, Option<Bytes>) -> Change;
+
+struct Call {
+    id: OperationId,
+    began: Time,
+    is_read: bool,
+}
+
+#[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
+fn twenty_clients_on_one_key_all_succeed() {
+    let compare_and_set: MakeChange = |expected, new| Change::CompareAndSet { expected, new };
+    let set: MakeChange = |_, new| Change::Set(new);
+    for nodes in [3, 5] {
+        for change in [compare_and_set, set] {
+            let tally = contend_as_clients(nodes, 20, change, Duration::from_secs(100));
+            assert!(tally.failed == 0 && tally.done > 4000, "{tally:?}");
         }
     }
 }

@@ -49,6 +49,8 @@ pub(crate) struct World {
     sent: u64,
     /// Operations that were answered, and whether they succeeded.
     pub(crate) replied: BTreeMap<OperationId, bool>,
+    /// The value that the latest answer for a register has shown, by node.
+    pub(crate) values: BTreeMap<NodeId, Option<Bytes>>,
     pub(crate) now: Time,
     rng: Rng,
     delay: fn(&Message, &mut Rng) -> Duration,
@@ -102,6 +104,7 @@ impl World {
             mail: BTreeMap::new(),
             sent: 0,
             replied: BTreeMap::new(),
+            values: BTreeMap::new(),
             now: Time::from_millis(1),
             rng: Rng::from_seed(1),
             delay,
@@ -179,6 +182,9 @@ impl World {
                     }
                     Output::Reply { id: operation, result } => {
                         self.replied.insert(operation, result.is_ok());
+                        if let Ok(Ok(value)) = result.map(|success| success.done.single()) {
+                            self.values.insert(id, value);
+                        }
                     }
                     Output::KeepHint { id: hint, .. } => {
                         inputs.push_back(Input::HintKept { id: hint, kept: true })

@@ -5,7 +5,7 @@ use quorate_storage::KeyspaceId;
 use quorate_storage::error::WireError;
 use quorate_storage::internal::wire::Reader;
 
-use super::{Ctx, Deferred};
+use super::{ClockCheck, Ctx, Deferred};
 use crate::types::io::{STATE_CLOCK, STATE_ORDINALS, STATE_PLAN, STATE_ROSTER, STATE_STANDING, STATE_VIEW};
 use crate::types::layout::Entry;
 use crate::types::view::View;
@@ -123,6 +123,10 @@ impl Ctx {
         if let Some(reserved) = self.ordinals.reserve_next() {
             let sequence = self.outbox.write_state(STATE_ORDINALS, &reserved.to_le_bytes());
             self.outbox.defer(sequence, Deferred::Ordinals(reserved));
+        }
+        // The next start continues above the reservation, so one from a wrong clock would outlast the correction.
+        if !matches!(self.clock_check, ClockCheck::Agrees | ClockCheck::Unknown) {
+            return;
         }
         if let Some(reserved) = self.clock.reserve_next(self.now) {
             let sequence = self.outbox.write_state(STATE_CLOCK, &reserved.to_le_bytes());

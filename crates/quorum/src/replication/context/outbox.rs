@@ -166,6 +166,12 @@ impl Outbox {
         sequence <= self.persisted
     }
 
+    /// The latest batch, unless it is durable.
+    pub(crate) fn newest_unpersisted(&self) -> Option<u64> {
+        let newest = self.sealed + u64::from(!self.staged.is_empty());
+        (!self.is_durable(newest)).then_some(newest)
+    }
+
     pub(crate) fn defer(&mut self, sequence: u64, action: Deferred) {
         debug_assert!(sequence <= self.sealed + 1, "an action waits only for a batch that exists");
         // New actions mostly belong at the end.

@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use quorate_core::NodeId;
+use quorate_storage::io::Urgency;
 
 use super::Ctx;
+use crate::types::message::Body;
 
 impl Ctx {
     /// Notes that a peer was sent something that it would answer.
@@ -24,4 +26,18 @@ impl Ctx {
         let waited = self.unanswered.get(&peer).map_or(Duration::ZERO, |asked| self.now.since(*asked));
         if waited >= self.config.resend_after { waited } else { Duration::ZERO }
     }
+
+    /// Whether a peer has failed the driver's last probe, and has long sent nothing although it was asked.
+    pub(crate) fn is_unreachable(&self, peer: NodeId) -> bool {
+        self.unconfirmed.contains(&peer) && self.silence(peer) >= UNREACHABLE_AFTER
+    }
+
+    /// Sends a question that a running peer of any release answers without its storage. It starts a handshake if there was none.
+    pub(crate) fn probe(&mut self, peer: NodeId) {
+        self.send(peer, Body::Standing { filled: 0, asks: true }, Urgency::Normal);
+        self.expect_answer(peer);
+    }
 }
+
+/// It allows for a few lost probes.
+const UNREACHABLE_AFTER: Duration = Duration::from_secs(3);

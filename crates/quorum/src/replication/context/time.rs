@@ -8,6 +8,19 @@ use quorate_core::{NodeId, Time};
 use super::Ctx;
 use crate::types::record::Record;
 
+/// How this node's wall clock compares with the other members' clocks. It decides whether the node issues timestamps.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum ClockCheck {
+    /// It is not known to differ from most of them by more than `drift_max`.
+    Agrees,
+    /// No peer has reported a clock to compare it with.
+    Unknown,
+    /// Handshakes in flight will show whether it is too far ahead.
+    Pending,
+    Ahead(Duration),
+    Behind(Duration),
+}
+
 impl Ctx {
     pub(crate) fn seconds(&self) -> Option<u32> {
         self.clock.seconds(self.now)

@@ -43,8 +43,8 @@ impl Coordinator {
             owners.next = None;
             Level::AtLeast(owners.current.iter().filter(|it| it.node != cx.config.node).count().max(1) as u8)
         } else if task == Background::Cleanup && manner == Manner::LastWriter {
-            // Anti-entropy takes the tombstone to a replica that is down.
-            Level::QUORUM
+            // The tombstone replaces only the expired value, so it needs no quorum. It is sent to all replicas.
+            Level::ONE
         } else {
             // After a replica was forsaken, it alone may hold the newest value. A quorum would overwrite that.
             Level::ALL

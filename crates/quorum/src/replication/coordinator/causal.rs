@@ -22,7 +22,8 @@ use crate::types::session::Dependencies;
 
 impl Coordinator {
     /// Asks a replica to assign a dot to a causal value.
-    pub(super) fn request_dot(&mut self, cx: &mut Ctx, mut pending: Box<Pending>) {
+    pub(super) fn request_dot(&mut self, cx: &mut Ctx, pending: Box<Pending>) {
+        let Some(mut pending) = self.admit_write(cx, pending) else { return };
         let (Action::Put { value, context, .. } | Action::PutSloppy { value, context, .. }) = &pending.action
         else {
             return self.put(pending);

@@ -5,7 +5,7 @@
 //!
 //! That fast path could starve other proposers, whose ballots would be stale after a round trip. They therefore skip
 //! ahead by the number of changes that could have happened meanwhile. A preempted proposer lets its rival finish, then
-//! does the same.
+//! does the same. When it gets its turn, one round also answers the reads and failed comparisons that were queued behind it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{Hash, Hasher};
@@ -248,6 +248,7 @@ impl Coordinator {
             (Some(proposed), true) => proposed.value.clone(),
             _ => proposal.value.clone(),
         };
+        self.answer_queued(cx, &pending, proposal.value.as_ref());
         let epoch = cx.epoch;
         // A background read also purges a deleted register, because the deletion may have missed a replica.
         if proposal.value.is_none() && (applied || matches!(pending.origin, Origin::Background(_))) {
@@ -262,6 +263,35 @@ impl Coordinator {
             _ => Done::Changed { applied, value },
         };
         self.finish(cx, pending, Ok(done));
+    }
+
+    /// Answers the operations at the front of the key's queue that would leave the `chosen` value as it is.
+    ///
+    /// That value was the current one at some moment of the accept round. An operation that began before the round can take effect then.
+    fn answer_queued(&mut self, cx: &mut Ctx, running: &Pending, chosen: Option<&Bytes>) {
+        let Some(sent) = running.round.entries.first().map(|entry| entry.asked) else { return };
+        let Some(proposer) = self.paxos.by_key.get_mut(&running.key) else { return };
+        // Each finished operation would search the queue.
+        let mut waiting = std::mem::take(&mut proposer.waiting);
+        while let Some(queued) = waiting.front().and_then(|number| self.take(*number)) {
+            assert!(queued.proposed.is_none(), "a queued change has not been proposed");
+            let done = match &queued.action {
+                Action::Change(Change::Read) if queued.began < sent => Done::Value(chosen.cloned()),
+                Action::Change(Change::CompareAndSet { expected, .. })
+                    if queued.began < sent && expected.as_ref() != chosen =>
+                {
+                    Done::Changed { applied: false, value: chosen.cloned() }
+                }
+                _ => {
+                    self.put(queued);
+                    break;
+                }
+            };
+            waiting.pop_front();
+            self.finish(cx, queued, Ok(done));
+        }
+        self.paxos.by_key.get_mut(&running.key).expect("the running change keeps its queue").waiting =
+            waiting;
     }
 
     /// Schedules the purge of a deleted register for when the changes in flight have ended. Until then, their proposers
@@ -328,8 +358,10 @@ impl Coordinator {
             self.paxos.round_time.clamp(ROUND_TIME_MIN, cx.config.resend_after.max(ROUND_TIME_MIN));
         // On the first preemption, the rival may have finished long ago.
         let is_first = pending.outbid == 1 && matches!(pending.phase, Phase::Prepare { .. });
-        let jitter =
-            cx.rng.duration(Duration::ZERO..round_time * (4 * pending.outbid.min(BACKOFF_STEPS_MAX)));
+        // The backoff stops growing once it has room for two rounds of each other member. Beyond that, a proposer would only lose
+        // more turns to the rivals that have waited less.
+        let steps_max = (cx.view.members.len() as u32 / 2).clamp(1, BACKOFF_STEPS_MAX);
+        let jitter = cx.rng.duration(Duration::ZERO..round_time * (4 * pending.outbid.min(steps_max)));
         let pause = if is_first { Duration::ZERO } else { 3 * round_time + jitter };
         // Skip the ballots that the rival can use until this node is back. No proposer makes a change in less than a microsecond.
         let counter = ballot.counter.saturating_add((pause + round_time).as_micros() as u64);
@@ -382,5 +414,5 @@ const PURGES_MAX: usize = 1 << 16;
 const BALLOTS_MAX: usize = 64;
 /// The shortest round time used for backoff, which is the timer resolution.
 const ROUND_TIME_MIN: Duration = Duration::from_millis(1);
-/// The number of preemptions after which the backoff stops growing.
+/// The number of preemptions after which the backoff stops growing in a cluster of any size.
 const BACKOFF_STEPS_MAX: u32 = 32;

@@ -34,6 +34,7 @@ pub(super) struct Pending {
     pub(super) key: Key,
     pub(super) manner: Manner,
     pub(super) action: Action,
+    pub(super) began: Time,
     pub(super) deadline: Time,
     pub(super) session: Option<Token>,
     /// The level of the current round. A session or a preliminary read can make it differ from the action's.
@@ -186,14 +187,16 @@ impl Pending {
     }
 
     /// The same request for each wanted replica, in order of preference: this node, its zone, the others, those that have
-    /// stopped answering, then suspects.
+    /// stopped answering or are unwell, then suspects.
     pub(super) fn ask_those(&self, cx: &Ctx, ask: Ask, is_wanted: impl Fn(NodeId) -> bool) -> Vec<Entry> {
         let local = cx.zone();
         let mut owners = self.owners.all();
         owners.retain(|member| is_wanted(member.node));
         owners.sort_by_key(|member| {
             let node = member.node;
-            let doubts = (cx.is_suspected(node), cx.unconfirmed.contains(&node), cx.silence(node));
+            let is_unwell =
+                if node == cx.config.node { cx.is_storage_overdue() } else { cx.unconfirmed.contains(&node) };
+            let doubts = (cx.is_suspected(node), is_unwell, cx.silence(node));
             (doubts, node != cx.config.node, member.zone != local)
         });
         let asks = std::iter::repeat_n(ask, owners.len());

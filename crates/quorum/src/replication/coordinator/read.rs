@@ -10,10 +10,10 @@ use bytes::Bytes;
 use quorate_core::NodeId;
 use quorate_storage::Key;
 
-use super::pending::{Pending, Phase, ReadResult};
+use super::pending::{Origin, Pending, Phase, ReadResult};
 use super::round::State;
 use super::shrink::{is_hidden, shrink};
-use super::{Coordinator, First, MALFORMED, UNEXPECTED};
+use super::{Background, Coordinator, First, MALFORMED, UNEXPECTED};
 use crate::replication::context::Ctx;
 use crate::types::config::AskFirst;
 use crate::types::error::Error;
@@ -87,7 +87,14 @@ impl Coordinator {
         if let Some(nearest) = asks.first_mut() {
             nearest.ask = Ask::Read;
         }
-        let first = if cx.config.ask == AskFirst::Everyone { First::Everyone } else { First::Enough };
+        let first = match cx.config.ask {
+            // This node's own record is the expired one. Another replica may lack it.
+            _ if pending.origin == Origin::Background(Background::Cleanup) && pending.level == Level::ONE => {
+                First::One
+            }
+            AskFirst::Everyone => First::Everyone,
+            AskFirst::Enough { .. } => First::Enough,
+        };
         pending.phase = Phase::Read { replies: Vec::new(), is_behind: false };
         self.begin(cx, &mut pending, asks, first);
         self.put(pending);

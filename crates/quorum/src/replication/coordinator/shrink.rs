@@ -47,6 +47,10 @@ fn has_passed(cx: &Ctx, time: Time) -> bool {
 
 /// Whether `time`, which has passed here, has also passed on most known clocks of the members, within the allowed skew.
 fn most_clocks_agree(cx: &Ctx, time: Time) -> bool {
+    // A node that has heard from no peer cannot tell whether its clock is right.
+    if cx.peer_clocks.is_empty() && !cx.peers().is_empty() {
+        return false;
+    }
     let mut agreeing = 1;
     let mut others = 0;
     for wall in cx.peers().into_iter().filter_map(|peer| cx.peer_wall(peer)) {

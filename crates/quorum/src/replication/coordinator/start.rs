@@ -221,6 +221,7 @@ impl Pending {
             key,
             manner,
             action,
+            began: cx.now,
             deadline,
             session,
             level,

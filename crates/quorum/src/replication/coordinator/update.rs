@@ -1,7 +1,7 @@
 //! Updates a set, map or counter at most once.
 //!
 //! 1. The coordinator asks the replicas for [tickets](crate::replication::replica::Ticket), until the level is met. A failure up to here
-//!    has no effect, and a dead replica is never chosen.
+//!    has no effect, and a replica that is dead or has overdue storage is never chosen.
 //! 2. One replica that has answered applies the update. Unlike a causal write, it goes to no second replica while the first
 //!    may have applied it.
 //! 3. The coordinator sends the resulting record to the other replicas.
@@ -72,6 +72,7 @@ impl Coordinator {
         else {
             return self.put(pending);
         };
+        assert!(!pending.maybe_written, "an update that may have been applied goes to no other replica");
         pending.updating.tickets.retain(|(other, _)| *other != node);
         let mut value = BytesMut::with_capacity(Ticket::BYTES + update.len());
         ticket.encode(&mut value);
@@ -170,13 +171,15 @@ impl Pending {
 
 #[cfg(test)]
 mod tests {
+    use quorate_core::Time;
+
     use super::*;
     use crate::types::crdt::{State, Update};
 
     #[test]
     fn an_update_is_confirmed_only_by_a_replica_that_holds_it_in_its_generation() {
         let mut written = State::default();
-        written.apply(&Update::increment(1), StoreId::new(1), 0, 0).unwrap();
+        written.apply(&Update::increment(1), StoreId::new(1), 0, Time::ZERO).unwrap();
         let record = Record::Crdt(Box::new(written.clone())).encode();
         let result = |found: &State| {
             let update = Unconfirmed { record: record.clone(), done: Done::Set };
@@ -186,7 +189,7 @@ mod tests {
         assert_eq!(result(&State::default()), unknown);
 
         let mut found = written;
-        found.apply(&Update::increment(5), StoreId::new(2), 0, 0).unwrap();
+        found.apply(&Update::increment(5), StoreId::new(2), 0, Time::ZERO).unwrap();
         assert_eq!(result(&found), Ok(Done::Set));
         found.start_generation();
         assert_eq!(result(&found), unknown);

@@ -29,7 +29,8 @@ use crate::types::version::Stamp;
 
 impl Coordinator {
     /// Timestamps a last-writer-wins value, later than all that the writer and its session have seen.
-    pub(super) fn start_last_writer_wins(&mut self, cx: &mut Ctx, mut pending: Box<Pending>) {
+    pub(super) fn start_last_writer_wins(&mut self, cx: &mut Ctx, pending: Box<Pending>) {
+        let Some(mut pending) = self.admit_timestamp(cx, pending) else { return };
         let (Action::Put { value, context, .. } | Action::PutSloppy { value, context, .. }) = &pending.action
         else {
             return self.put(pending);

@@ -28,6 +28,8 @@ pub(crate) struct Agreement {
     propose_at: Time,
     /// When to settle the register, if that is still needed then.
     settle_at: Option<Time>,
+    /// Until when a replaced store that has caught up waits for its vote, before it reports that it is ready.
+    regain_until: Time,
 }
 
 #[derive(Clone, Debug)]
@@ -209,6 +211,22 @@ impl Agreement {
         self.schedule_settling(cx);
     }
 
+    /// Has a replaced store regain its vote at once. That needs the members from which the store has just caught up, and the
+    /// operator may take one of them away as soon as this node is ready.
+    pub(crate) fn caught_up(&mut self, cx: &mut Ctx) {
+        if self.votes.has_forgotten && self.is_unsettled(cx) {
+            self.settle_at = Some(cx.now);
+            self.regain_until = cx.now + cx.config.resend_after.saturating_mul(REGAIN_WAIT);
+        }
+        self.schedule_settling(cx);
+    }
+
+    /// Whether the members could not yet agree on a view without another of them. The wait is bounded, because a member may
+    /// have been given up.
+    pub(crate) fn is_regaining_vote(&self, cx: &Ctx) -> bool {
+        self.votes.has_forgotten && cx.now < self.regain_until
+    }
+
     /// Proposes the current view, which finishes the work of a crashed proposer, or restores this acceptor's memory.
     pub(super) fn wake(&mut self, cx: &mut Ctx, peers: &Peers) {
         if self.settle_at.take_if(|at| *at <= cx.now).is_none() {
@@ -231,7 +249,7 @@ impl Agreement {
         cx.is_member() && (is_ahead || (self.votes.has_forgotten && cx.standing.is_caught_up))
     }
 
-    pub(crate) fn schedule_settling(&mut self, cx: &mut Ctx) {
+    fn schedule_settling(&mut self, cx: &mut Ctx) {
         if self.settle_at.is_none() && self.is_unsettled(cx) {
             let pause = cx.config.resend_after.saturating_mul(SETTLE_AFTER);
             self.settle_at = Some(cx.now + cx.rng.duration(pause..pause.saturating_mul(2)));
@@ -293,3 +311,5 @@ const SILENCES_MAX: u32 = 5;
 const DOUBLINGS_MAX: u32 = 4;
 /// In resend intervals.
 const SETTLE_AFTER: u32 = 5;
+/// In resend intervals. It allows for two more attempts.
+const REGAIN_WAIT: u32 = 25;

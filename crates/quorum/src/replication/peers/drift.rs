@@ -5,14 +5,17 @@
 //!
 //! The node with the median clock is neither ahead nor behind, so drift never makes all nodes unhealthy. Of two clocks, the
 //! earlier one counts as right, because the other node accepts its timestamps.
+//!
+//! A timestamp from a fast clock would hide later writes, wherever it is stored. So the node issues none from the moment that its clock
+//! seems to be ahead, until the new handshakes have decided.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_core::{NodeId, Time};
 
-use super::Peers;
-use crate::replication::context::Ctx;
+use super::{Peers, State};
+use crate::replication::context::{ClockCheck, Ctx};
 use crate::types::keyspace::Manner;
 
 #[derive(Clone, Debug, Default)]
@@ -20,7 +23,7 @@ pub(super) struct Drift {
     check_at: Time,
     /// The peers whose clocks seem to be more than `drift_max` behind.
     behind: BTreeMap<NodeId, Measurement>,
-    /// How far this node is ahead of most of the peers that answer, if that is more than `drift_max`.
+    /// How far this node is ahead of most of the peers that have answered, if that is more than `drift_max`.
     ahead: Option<Duration>,
     /// For each peer, how many hellos in a row have shown its clock to be more than `drift_max` ahead.
     hellos_ahead: BTreeMap<NodeId, u32>,
@@ -34,8 +37,12 @@ struct Measurement {
     asked: Time,
     /// How many answers in a row have shown it to be too far behind.
     confirmations: u32,
-    /// A lower bound on the difference, from the last answer. `None` while the peer does not answer.
+    /// A lower bound on the difference, from the last answer. `None` until the peer has answered.
     lead: Option<Duration>,
+    /// How long that answer took.
+    round_trip: Duration,
+    /// Whether a greeting has gone unanswered since.
+    is_silent: bool,
 }
 
 impl Peers {
@@ -64,6 +71,7 @@ impl Peers {
 
     /// Compares the clocks, if that is due. Call it after each reading of the wall clock.
     pub(crate) fn check_drift(&mut self, cx: &mut Ctx) {
+        self.update_clock_check(cx);
         if cx.now < self.drift.check_at || self.is_starting() {
             return;
         }
@@ -74,6 +82,50 @@ impl Peers {
         }
         self.check_behind(cx);
         self.check_ahead(cx);
+        self.update_clock_check(cx);
+    }
+
+    /// Call it when a clock has been read or reported, and when the start has ended.
+    pub(crate) fn update_clock_check(&mut self, cx: &mut Ctx) {
+        let check = self.clock_check(cx);
+        if check == ClockCheck::Pending && cx.clock_check != ClockCheck::Pending {
+            // Writes wait for the comparison.
+            self.drift.check_at = cx.now;
+        }
+        cx.clock_check = check;
+    }
+
+    fn clock_check(&self, cx: &Ctx) -> ClockCheck {
+        // A correction counts at once, and not only at the next comparison.
+        if let (Some(lag), Some(_)) = (self.drift.lag, cx.clock_lag()) {
+            return ClockCheck::Behind(lag);
+        }
+        if self.is_starting() {
+            return ClockCheck::Pending;
+        }
+        let peers = cx.peers();
+        let mut agreeing = 0;
+        let mut behind = 0;
+        for peer in &peers {
+            let measurement = self.drift.behind.get(peer);
+            let delay = measurement.map_or(Duration::ZERO, |it| it.round_trip.min(ANSWER_WAIT));
+            match cx.clock_lead(*peer) {
+                None if self.state(*peer) == State::Unknown => {}
+                // Release 0.1.0 reports no clock.
+                None => agreeing += 1,
+                Some(lead) if lead <= cx.config.drift_max + delay => agreeing += 1,
+                // The peer's last hello may have been delayed.
+                Some(_) if measurement.is_some_and(|it| it.is_silent && it.lead.is_none()) => {}
+                Some(_) => behind += 1,
+            }
+        }
+        if behind > agreeing {
+            self.drift.ahead.map_or(ClockCheck::Pending, ClockCheck::Ahead)
+        } else if agreeing == 0 && !peers.is_empty() {
+            ClockCheck::Unknown
+        } else {
+            ClockCheck::Agrees
+        }
     }
 
     fn check_behind(&mut self, cx: &mut Ctx) {
@@ -123,23 +175,26 @@ impl Peers {
 
 impl Measurement {
     fn first(cx: &Ctx) -> Self {
-        Self { asked: cx.now, confirmations: 0, lead: None }
+        Self { asked: cx.now, confirmations: 0, lead: None, round_trip: Duration::ZERO, is_silent: false }
     }
 
     /// Takes in the peer's answer, if it has come. `seeming_lead` is what the peer's last hello implies.
     fn update(self, cx: &Ctx, peer: NodeId, seeming_lead: Duration) -> Self {
         let answered = cx.peer_clocks.get(&peer).map(|(at, _)| *at).filter(|at| *at >= self.asked);
         let Some(answered) = answered else {
-            return if cx.now.since(self.asked) < ANSWER_WAIT { self } else { Self::first(cx) };
+            // The last answer stays, so that a partition does not make a wrong clock pass for a right one.
+            let is_overdue = cx.now.since(self.asked) >= ANSWER_WAIT;
+            return if is_overdue { Self { asked: cx.now, is_silent: true, ..self } } else { self };
         };
-        let lead = seeming_lead.saturating_sub(answered.since(self.asked));
+        let round_trip = answered.since(self.asked);
+        let lead = seeming_lead.saturating_sub(round_trip);
         let confirmations = if lead > cx.config.drift_max { self.confirmations.saturating_add(1) } else { 0 };
-        Self { asked: cx.now, confirmations, lead: Some(lead) }
+        Self { asked: cx.now, confirmations, lead: Some(lead), round_trip, is_silent: false }
     }
 }
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// A peer that takes longer is left out of the comparison.
+/// A peer that takes longer is greeted again. It is left out of the comparison until its first answer.
 const ANSWER_WAIT: Duration = Duration::from_secs(3);
 /// One answer may belong to an earlier greeting, and so hide its delay.
 const CONFIRMATIONS_MIN: u32 = 2;

@@ -74,6 +74,11 @@ impl Marks {
         Self { has_run_before, ..self }
     }
 
+    /// The latest process incarnation that has run on this storage.
+    pub(crate) fn last_boot(&self) -> Option<BootId> {
+        self.history.last().map(|(boot, _)| *boot)
+    }
+
     pub(super) fn deadline(&self) -> Option<Time> {
         self.store_at.into_iter().chain(self.announce_at).min()
     }
@@ -156,9 +161,14 @@ impl Peers {
             })
         };
         if let Some(mark) = mark.filter(is_news) {
-            self.marks.peers.insert(from, mark);
-            let soon = cx.now + mark_delay(cx);
-            self.marks.store_at.get_or_insert(soon);
+            let earlier = self.marks.peers.insert(from, mark);
+            if earlier.is_some_and(|earlier| earlier.boot != mark.boot) {
+                // A copy of the peer's storage from its last shutdown keeps its actor ID, unless this mark reveals the copy. So the
+                // mark is stored before any dot of the new process incarnation.
+                self.write_marks(cx);
+            } else {
+                self.marks.store_at.get_or_insert(cx.now + mark_delay(cx));
+            }
         }
         cx.send_now(from, Payload::Pong(Ping { mark, ..ping }), ping.urgency);
     }
@@ -198,7 +208,6 @@ impl Peers {
         self.announce(cx);
         if self.marks.store_at.is_some() {
             self.write_marks(cx);
-            cx.outbox.seal();
         }
     }
 

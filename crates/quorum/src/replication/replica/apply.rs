@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use quorate_causality::{DottedSet, Error as ClockError, VersionVector};
-use quorate_core::{NodeId, StoreId};
+use quorate_core::{NodeId, StoreId, Time};
 use quorate_storage::Key;
 use quorate_storage::internal::wire::Reader;
 
@@ -346,7 +346,7 @@ fn update(
         None => Box::default(),
     };
     let random = cx.rng.next_u64() as u32;
-    state.apply(&update, cx.actor, random, cx.seconds().unwrap_or(0))?;
+    state.apply(&update, cx.actor, random, cx.majority_wall().unwrap_or(Time::ZERO))?;
     let record = Record::Crdt(state);
     let bytes = record.encode();
     // Merges can exceed the limit, and a removal must then still work.

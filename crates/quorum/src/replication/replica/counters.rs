@@ -1,8 +1,8 @@
 //! The replica's durable counters.
 
 use bytes::BufMut;
-use quorate_core::StoreId;
-use xxhash_rust::xxh3::xxh3_128;
+use quorate_core::{BootId, StoreId};
+use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128};
 
 use crate::replication::context::{Ctx, Deferred};
 use crate::types::io::{STATE_DOTS, STATE_FLOOR};
@@ -47,10 +47,20 @@ impl Counters {
         StoreId::new(xxh3_128(&[&store.get().to_le_bytes()[..], &self.incarnation.to_le_bytes()].concat()))
     }
 
-    /// The incarnation is random, because an old copy of the storage does not know which ones were used.
+    /// Chooses an actor ID that this store has not used. The caller stores it.
+    ///
+    /// The incarnation is a hash of the process incarnation, because an old copy of the storage does not know which ones were used.
+    pub(crate) fn next_incarnation(&mut self, boot: BootId) {
+        let earlier = self.incarnation;
+        let hash = xxh3_64_with_seed(&earlier.to_le_bytes(), boot.get()) as u32;
+        // Zero is the first incarnation.
+        self.incarnation = if hash == 0 || hash == earlier { earlier.wrapping_add(1).max(1) } else { hash };
+    }
+
     pub(super) fn change_actor(&mut self, cx: &mut Ctx) {
-        self.incarnation = (cx.rng.next_u64() as u32).max(1);
-        cx.actor = self.actor(cx.store);
+        self.next_incarnation(cx.boot);
+        let earlier = std::mem::replace(&mut cx.actor, self.actor(cx.store));
+        assert_ne!(cx.actor, earlier, "dots that may have been lost are not assigned again");
         self.write_dots(cx);
     }
 

@@ -13,7 +13,7 @@ use crate::types::level::Level;
 /// A handle to a keyspace of observed-remove maps. Cloning is cheap.
 ///
 /// Writes to different fields of one key do not conflict. A write wins over a concurrent removal of its field. Concurrent
-/// writes to one field leave [one value each](Fields::get_all).
+/// writes to one field leave [one value each](Fields::get_all), of which [`Fields::get`] returns the latest.
 ///
 /// ```
 #[doc = include_str!("../doctest_setup.txt")]
@@ -31,7 +31,9 @@ use crate::types::level::Level;
 ///
 /// # Errors
 ///
-/// If [`StoreError::outcome`] is `Unknown`, the update may have taken effect or may do so later. Repeating it is safe.
+/// If [`StoreError::outcome`] is `Unknown`, the update may have taken effect or may do so later. Repeating it loses nothing,
+/// but the first attempt can still arrive when its node returns. It then [brings back](crate::manual::data_types#a-late-update) an entry
+/// that was removed meanwhile.
 ///
 /// # Cancel safety
 ///

@@ -28,7 +28,9 @@ use crate::types::level::Level;
 ///
 /// # Errors
 ///
-/// If [`StoreError::outcome`] is `Unknown`, the update may have taken effect or may do so later. Repeating it is safe.
+/// If [`StoreError::outcome`] is `Unknown`, the update may have taken effect or may do so later. Repeating it loses nothing,
+/// but the first attempt can still arrive when its node returns. It then [brings back](crate::manual::data_types#a-late-update) an entry
+/// that was removed meanwhile.
 ///
 /// # Cancel safety
 ///

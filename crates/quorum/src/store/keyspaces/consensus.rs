@@ -19,6 +19,15 @@ impl Store {
     pub fn consensus(&self, keyspace: KeyspaceId) -> Result<Consensus, KeyspaceError> {
         self.handle(keyspace, Kind::Plain(Manner::Consensus)).map(Consensus)
     }
+
+    /// As [`consensus`](Self::consensus), for a keyspace with a name.
+    ///
+    /// # Errors
+    ///
+    /// As for [`consensus`](Self::consensus).
+    pub fn consensus_named(&self, name: &str) -> Result<Consensus, KeyspaceError> {
+        self.consensus(name.into())
+    }
 }
 
 /// A handle to linearizable registers with compare-and-set (CASPaxos). For a replicated log, use `quorate-raft`.
@@ -28,6 +37,9 @@ impl Store {
 /// A change takes one round trip if this node made the previous one, and otherwise two or three. Contending nodes take
 /// turns, with a backoff that grows with their number. A register records the latest change of eight proposers; if more
 /// contend, some changes fail with [`Error::Indeterminate`](crate::error::Error::Indeterminate).
+///
+/// One key takes at most about one change in each round trip. The [manual](crate::manual::consistency#contention-on-a-consensus-key) gives
+/// the load at which calls begin to time out.
 ///
 /// ```
 #[doc = include_str!("../doctest_setup.txt")]

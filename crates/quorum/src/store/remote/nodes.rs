@@ -23,7 +23,7 @@ pub(super) struct Nodes {
 #[derive(Default)]
 struct State {
     known: BTreeMap<NodeId, Node>,
-    /// The members' addresses, from the latest answer of a healthy node.
+    /// The members' addresses, from the latest answer of a healthy node, or else from the first answer.
     addresses: BTreeMap<NodeId, String>,
     probing: BTreeSet<Target>,
     searched: Option<Instant>,
@@ -71,15 +71,19 @@ impl Nodes {
         Self { transport, protocol, seeds, state: Mutex::default(), probe_ended: Notify::new() }
     }
 
-    /// Waits for a node that answers. Returns `None` if all such nodes are among those that have `declined` the call.
+    /// Waits for a node that answers, and briefly for a healthy one. Returns `None` if all nodes that answer are among those that
+    /// have `declined` the call.
     pub(super) async fn choose(
         self: &Arc<Self>,
         declined: &[NodeId],
         deadline: Instant,
     ) -> Result<Option<Chosen<'_>>, ClientError> {
+        // The start of the search whose probes are worth waiting for. Later searches must not prolong the wait.
+        let mut awaited_search = None;
         loop {
             let probe_ended = self.probe_ended.notified();
             let now = Instant::now();
+            let mut wake_at = deadline.min(now + SEARCH_INTERVAL);
             {
                 let mut state = self.lock();
                 let has_usable = state.known.values().any(|node| node.is_usable(now));
@@ -88,16 +92,19 @@ impl Nodes {
                     self.search(&mut state, now);
                 }
                 if has_usable {
-                    return Ok(self.least_busy(&mut state, declined, now));
-                }
-                let is_final =
-                    state.probing.is_empty() && state.failure.as_ref().is_some_and(|it| it.is_final);
-                if is_final || now >= deadline {
+                    let searched = *awaited_search.get_or_insert(state.searched.unwrap_or(now));
+                    // The call keeps at least half of its time.
+                    let patience = state.patience(declined, now).min(deadline.duration_since(searched) / 2);
+                    if now >= searched + patience {
+                        return Ok(self.least_busy(&mut state, declined, now));
+                    }
+                    wake_at = wake_at.min(searched + patience);
+                } else if state.has_failed_finally() || now >= deadline {
                     let reason = state.failure.as_ref().map_or("none has answered in time", |it| &it.reason);
                     return Err(ClientError::Unreachable { reason: reason.to_owned() });
                 }
             }
-            let _ = timeout_at(deadline.min(now + SEARCH_INTERVAL), probe_ended).await;
+            let _ = timeout_at(wake_at, probe_ended).await;
         }
     }
 
@@ -193,8 +200,8 @@ impl Nodes {
         let entry = state.known.entry(node).or_default();
         entry.answered = Some(Instant::now());
         entry.is_healthy = is_healthy;
-        // A node that was removed, or has yet to join, may list other members.
-        if !is_healthy || state.addresses == addresses {
+        // A node that was removed, or has yet to join, may list other members. Its list serves only to find a healthy node.
+        if (!is_healthy && !state.addresses.is_empty()) || state.addresses == addresses {
             return Ok(Vec::new());
         }
         state.addresses = addresses;
@@ -208,6 +215,21 @@ impl Nodes {
 }
 
 impl State {
+    /// How long after the start of a search a call waits for the probes in flight, which may find a better node.
+    fn patience(&self, declined: &[NodeId], now: Instant) -> Duration {
+        let candidates = self.known.iter().filter(|(id, node)| node.is_usable(now) && !declined.contains(id));
+        match candidates.map(|(_, node)| node.is_healthy).max() {
+            _ if self.probing.is_empty() => Duration::ZERO,
+            Some(true) => Duration::ZERO,
+            Some(false) => SEARCH_INTERVAL,
+            None => PROBE_INTERVAL,
+        }
+    }
+
+    fn has_failed_finally(&self) -> bool {
+        self.probing.is_empty() && self.failure.as_ref().is_some_and(|it| it.is_final)
+    }
+
     fn missing_members(&self) -> Vec<Target> {
         let is_missing = |id: &NodeId| self.known.get(id).is_none_or(|node| node.answered.is_none());
         let missing = self.addresses.iter().filter(|(id, _)| is_missing(id));

@@ -76,9 +76,9 @@ impl fmt::Debug for Members {
 pub struct Fields(BTreeMap<Bytes, BTreeMap<Dot, Bytes>>);
 
 impl Fields {
-    /// The value of a field. Among concurrent values, all readers choose the same arbitrary one.
+    /// The value of a field. Among concurrent values, it is the one that was written last, by the replicas' clocks.
     pub fn get(&self, field: impl AsRef<[u8]>) -> Option<&Bytes> {
-        self.0.get(field.as_ref())?.values().next_back()
+        latest(self.0.get(field.as_ref())?)
     }
 
     /// All values of a field. There are several after concurrent writes, until the next write replaces them.
@@ -89,7 +89,7 @@ impl Fields {
 
     /// Iterates over the fields, each with the value that [`get`](Self::get) returns.
     pub fn iter(&self) -> impl Iterator<Item = (&Bytes, &Bytes)> {
-        self.0.iter().filter_map(|(field, values)| Some((field, values.values().next_back()?)))
+        self.0.iter().filter_map(|(field, values)| Some((field, latest(values)?)))
     }
 
     /// The number of fields.
@@ -159,6 +159,11 @@ impl fmt::Debug for Fields {
 /// Fails if the bytes are no such value, or if the count does not fit an `i64`.
 pub fn count_from_bytes(bytes: impl Into<Bytes>) -> Result<i64, WireError> {
     i64::try_from(decode(bytes.into())?.count()).map_err(|_| WireError::Field("count: it exceeds 64 bits"))
+}
+
+/// The counter of a map's dot is the time of its write. The writer breaks a tie, so that all readers agree.
+fn latest(values: &BTreeMap<Dot, Bytes>) -> Option<&Bytes> {
+    values.iter().max_by_key(|(dot, _)| (dot.counter(), dot.actor())).map(|(_, value)| value)
 }
 
 fn decode(bytes: Bytes) -> Result<State, WireError> {

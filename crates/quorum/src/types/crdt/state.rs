@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use quorate_causality::{Dot, VersionVector};
-use quorate_core::StoreId;
+use quorate_core::{StoreId, Time};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{DataType, Update};
@@ -28,7 +28,7 @@ pub(crate) struct State {
     /// The generation of new updates. It is never below the floor.
     pub(super) generation: u32,
     pub(super) compacted: Compacted,
-    /// The number of updates of each writer from the floor on.
+    /// The number of updates of each writer from the floor on. For a map, it is the time of the writer's last update in microseconds.
     pub(super) clock: VersionVector,
     /// The sum of each of those writers' increments, unless it is zero.
     pub(super) sums: BTreeMap<StoreId, i128>,
@@ -57,12 +57,13 @@ pub(super) struct Entry {
 
 impl State {
     /// Applies an update on the replica `actor`. `random` names the writer, if this actor has none in this generation.
+    /// `wall` is zero if the time is unknown.
     pub(crate) fn apply(
         &mut self,
         update: &Update,
         actor: StoreId,
         random: u32,
-        seconds: u32,
+        wall: Time,
     ) -> Result<(), Refusal> {
         // No replica is more than one generation ahead of another.
         if update.removed.iter().any(|dot| generation_of(dot.actor()) > self.generation.saturating_add(1)) {
@@ -74,7 +75,18 @@ impl State {
         }
         if update.added.is_some() || update.increment != 0 {
             let writer = self.writer_of(actor, random);
+            if update.data_type == DataType::Map {
+                // The dot carries the time of the write, by which readers choose among concurrent values. The skipped dots never
+                // exist, because only this replica assigns the writer's dots.
+                self.clock.raise(writer, wall.as_nanos() / 1000).map_err(|_| Refusal::TooLarge)?;
+            }
             let dot = self.clock.increment(writer).map_err(|_| Refusal::TooLarge)?;
+            debug_assert!(!self.entries.contains_key(&dot), "a dot is assigned once");
+            assert_eq!(
+                generation_of(writer),
+                self.generation,
+                "a replica writes only in its record's generation"
+            );
             if let Some(added) = &update.added {
                 // Equal members need only their newest dot. A map keeps the values that the writer has not seen.
                 if update.data_type == DataType::Set {
@@ -85,6 +97,7 @@ impl State {
             let sum = self.sums.entry(writer).or_default();
             *sum = sum.saturating_add(update.increment.into());
         }
+        let seconds = u32::try_from(wall.as_nanos() / 1_000_000_000).unwrap_or(u32::MAX);
         self.updated = self.updated.max(seconds);
         self.normalize();
         Ok(())
@@ -195,6 +208,8 @@ impl State {
         }
         self.sums.retain(|writer, sum| is_current(*writer) && *sum != 0);
         self.removed.retain(|dot| is_current(dot.actor()) && !self.clock.contains(*dot));
+        assert!(floor <= self.generation, "new updates are above the floor");
+        debug_assert!(self.entries.keys().all(|dot| self.has_seen(*dot)), "the clock covers each entry");
     }
 }
 

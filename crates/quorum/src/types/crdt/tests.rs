@@ -136,7 +136,7 @@ fn run(steps: &[Step]) -> Vec<(State, Model)> {
             }
         };
         if let Some(update) = update {
-            states[at].apply(&update, actors[at], number as u32, number as u32).unwrap();
+            states[at].apply(&update, actors[at], number as u32, Time::from_millis(number as u64)).unwrap();
         }
         history.push((states[at].clone(), models[at].clone()));
     }
@@ -234,24 +234,43 @@ proptest! {
 fn a_snapshot_from_before_a_purge_removes_no_later_addition() {
     let add = |random| {
         let mut state = State::default();
-        state.apply(&Update::add("book"), StoreId::new(1), random, 0).unwrap();
+        state.apply(&Update::add("book"), StoreId::new(1), random, Time::ZERO).unwrap();
         state
     };
     let old = Members::from_bytes(encode(&add(1))).unwrap();
     let mut state = add(2);
-    state.apply(&Update::remove_members(&old), StoreId::new(1), 3, 0).unwrap();
+    state.apply(&Update::remove_members(&old), StoreId::new(1), 3, Time::ZERO).unwrap();
     assert_eq!(snapshot(&state).len(), 1);
+}
+
+#[test]
+fn the_value_that_was_written_last_wins_whichever_writer_has_it() {
+    for [first, second] in [[1, 2], [2, 1]] {
+        let write = |state: &mut State, actor, value: &'static str, millis| {
+            let update = Update::insert("address", value, &snapshot(state));
+            state.apply(&update, StoreId::new(actor), 0, Time::from_millis(millis)).unwrap();
+        };
+        let [mut one, mut other] = [State::default(), State::default()];
+        // The number of a writer's updates does not count.
+        write(&mut one, first, "oldest", 1);
+        write(&mut one, first, "old", 2);
+        write(&mut other, second, "new", 3);
+        let fields = snapshot(&merged(&one, &other));
+        assert_eq!(fields.get_all("address").len(), 2);
+        assert_eq!(fields.get("address").unwrap(), "new");
+        assert_eq!(fields.iter().next().unwrap().1, "new");
+    }
 }
 
 #[test]
 fn updates_and_records_of_format_2_are_frozen() {
     const WRITER: &str = "070000001120f58c14a1f22601000000";
     let mut state = State::default();
-    state.apply(&Update::increment(5), StoreId::new(1), 7, 9).unwrap();
+    state.apply(&Update::increment(5), StoreId::new(1), 7, Time::from_millis(9000)).unwrap();
     state.start_generation();
     state.compact(1);
-    state.apply(&Update::add("a"), StoreId::new(1), 7, 9).unwrap();
-    state.apply(&Update::increment(-1), StoreId::new(1), 7, 9).unwrap();
+    state.apply(&Update::add("a"), StoreId::new(1), 7, Time::from_millis(9000)).unwrap();
+    state.apply(&Update::increment(-1), StoreId::new(1), 7, Time::from_millis(9000)).unwrap();
     assert_frozen(
         "01",
         Update::encode,

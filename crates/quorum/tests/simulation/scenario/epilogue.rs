@@ -121,7 +121,7 @@ impl Scenario {
     }
 
     /// Lets the clients work for a while.
-    fn serve(&mut self, duration: Duration) -> Result<(), Violation> {
+    pub(super) fn serve(&mut self, duration: Duration) -> Result<(), Violation> {
         let (end, options) = (self.world.now() + duration, Rc::clone(&self.options));
         while self.world.now() < end {
             self.run_until(self.clients.next().min(end))?;

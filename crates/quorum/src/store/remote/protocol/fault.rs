@@ -9,7 +9,7 @@ use quorate_storage::internal::wire::Reader;
 use super::operation::{put_count, put_duration, read_count, read_duration};
 use super::{put_text, read_text};
 use crate::store::{KeyspaceError, StoreError};
-use crate::types::error::Error;
+use crate::types::error::{Error, Refusal};
 use crate::types::wire::{decode_refusal, put_refusal};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -29,7 +29,7 @@ impl Fault {
     /// Whether another coordinator may succeed.
     pub(crate) fn depends_on_node(&self) -> bool {
         match self {
-            Self::Operation(Error::Refused(refusal)) => !refusal.is_final(),
+            Self::Operation(Error::Refused(refusal)) => !refusal.is_final() || *refusal == Refusal::Drift,
             Self::Operation(error) => matches!(
                 error,
                 Error::Unavailable { .. }
@@ -65,6 +65,8 @@ impl Fault {
                 out.put_u8(9);
                 put_refusal(*refusal, out);
             }
+            // A client of release 0.1.4 would take a new kind for an unknown outcome.
+            Self::Operation(Error::WrongClock { .. }) => Self::Operation(Refusal::Drift.into()).encode(out),
             Self::Operation(Error::Behind) => out.put_u8(10),
             Self::Operation(Error::TooLate) => out.put_u8(11),
             Self::Operation(Error::SessionExpired) => out.put_u8(12),

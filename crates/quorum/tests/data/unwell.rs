@@ -1,0 +1,205 @@
+//! Nodes that are unwell but still answer.
+
+use quorate_core::Outcome;
+use quorate_quorum::keyspace::Context;
+use quorate_quorum::{Handle, Level};
+use quorate_storage::{Key, Write};
+
+use super::*;
+
+const NOTES: KeyspaceId = KeyspaceId::from_name("notes");
+
+impl Cluster {
+    async fn restart_with_lead(&mut self, node: u64, lead: Duration) {
+        self.leads.insert(node, lead);
+        self.stop(node).await;
+        self.start(node, Start::Join).await;
+    }
+
+    /// A snapshot of a running node's volume.
+    fn snapshot(&self, node: u64) -> SimulatedStorage {
+        let disk = &self.disks[&node];
+        let recovered = disk.recover().unwrap();
+        let mut batch =
+            Vec::from_iter(recovered.states.into_iter().map(|(name, value)| Write::State { name, value }));
+        for keyspace in [VIEWS, CARTS, NOTES] {
+            for (key, record) in disk.scan(keyspace, &[], usize::MAX).unwrap().records {
+                batch.push(Write::Record { key: Key::new(keyspace, key), record: Some(record) });
+            }
+        }
+        let mut copy = SimulatedStorage::new(recovered.store);
+        copy.write(&batch).and_then(|()| copy.sync()).unwrap();
+        copy
+    }
+
+    async fn write_each_type(&self, node: u64, value: &'static str, amount: i64) {
+        let store = self.store(node);
+        store.counter(VIEWS).unwrap().increment("key", amount).await.unwrap();
+        store.set(CARTS).unwrap().add("key", value).await.unwrap();
+        store.causal_named("notes").unwrap().put("key", value, &Context::default()).await.unwrap();
+    }
+}
+
+/// The first renewal comes before the node has compared its clock, and the second after it has reported the drift.
+#[tokio::test(start_paused = true)]
+async fn a_renewal_through_a_fast_clock_is_not_done_and_does_not_undo_a_sign_out() {
+    for level in [Level::QUORUM, Level::ONE] {
+        let mut cluster = Cluster::new(3).await;
+        cluster.sessions(1).put_with_ttl("ada", "session", 600 * SECOND).await.unwrap();
+        cluster.restart_with_lead(3, 30 * SECOND).await;
+        for _ in 0..2 {
+            let error =
+                cluster.sessions(3).at(level).put_with_ttl("ada", "session", 600 * SECOND).await.unwrap_err();
+            assert_eq!(error.outcome(), Outcome::NotDone);
+            assert!(error.to_string().contains("clock is 30.0s ahead"), "{error}");
+        }
+        cluster.sessions(1).delete("ada").await.unwrap();
+
+        cluster.restart_with_lead(3, Duration::ZERO).await;
+        cluster.sessions(3).put("bob", "session").await.unwrap();
+        sleep(40 * SECOND).await;
+        assert_eq!(cluster.sessions(3).at(Level::ALL).get("ada").await, Ok(None));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fast_clock_that_starts_cut_off_stores_no_quorum_write_and_expires_nothing() {
+    let mut cluster = Cluster::new(3).await;
+    cluster.sessions(1).at(Level::ALL).put_with_ttl("bob", "session", 600 * SECOND).await.unwrap();
+    cluster.network.isolate(NodeId::new(3));
+    cluster.restart_with_lead(3, 3600 * SECOND).await;
+    assert_eq!(cluster.sessions(3).put("ada", "session").await.unwrap_err().outcome(), Outcome::NotDone);
+    sleep(15 * SECOND).await;
+    cluster.network.mend_all();
+    assert_eq!(cluster.sessions(1).at(Level::ALL).get("ada").await, Ok(None));
+    assert_eq!(cluster.sessions(1).at(Level::ALL).get("bob").await, Ok(Some("session".into())));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rare_caller_signs_in_although_its_seed_has_a_fast_clock() {
+    let mut cluster = Cluster::new(3).await;
+    cluster.restart_with_lead(1, 30 * SECOND).await;
+    let sessions = cluster.client("memory:1").last_writer(SESSIONS);
+    for _ in 0..5 {
+        sleep(3 * SECOND).await;
+        sessions.put("ada", "session").await.unwrap();
+    }
+}
+
+/// The peers' snapshots have the second writes, but not yet the marks that would reveal node 1's older snapshot.
+#[tokio::test(start_paused = true)]
+async fn writes_after_a_loss_of_the_last_commits_use_no_dot_again() {
+    let mut cluster = Cluster::new(3).await;
+    cluster.write_each_type(1, "first", 1).await;
+    sleep(SECOND).await;
+    let older = cluster.snapshot(1);
+    cluster.write_each_type(1, "second", 10).await;
+    let snapshots = [(1, older), (2, cluster.snapshot(2)), (3, cluster.snapshot(3))];
+    for node in 1..=3 {
+        cluster.stop(node).await;
+    }
+    cluster.disks = snapshots.into();
+    for node in 1..=3 {
+        cluster.start(node, Start::Join).await;
+    }
+    cluster.ready().await;
+    cluster.write_each_type(1, "third", 100).await;
+
+    let store = cluster.store(2);
+    assert_eq!(store.counter(VIEWS).unwrap().at(Level::ALL).get("key").await, Ok(111));
+    assert_eq!(store.set(CARTS).unwrap().at(Level::ALL).get("key").await.unwrap().len(), 3);
+    assert_eq!(store.causal(NOTES).unwrap().at(Level::ALL).get("key").await.unwrap().values.len(), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restart_after_a_shutdown_adds_no_writer() {
+    let mut cluster = Cluster::new(3).await;
+    let mut sizes = Vec::new();
+    for _ in 0..3 {
+        cluster.store(1).counter(VIEWS).unwrap().increment("home", 1).await.unwrap();
+        sizes.push(cluster.stored_bytes(VIEWS));
+        cluster.restart(1).await;
+    }
+    assert_eq!(sizes, [sizes[0]; 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn any_live_replica_frees_an_expired_value() {
+    let mut cluster = Cluster::new(3).await;
+    for key in 0..12 {
+        cluster
+            .sessions(1)
+            .at(Level::ALL)
+            .put_with_ttl(key.to_string(), vec![7; 10_000], SECOND)
+            .await
+            .unwrap();
+    }
+    for node in [2, 3] {
+        cluster.stop(node).await;
+        cluster.disks.remove(&node);
+    }
+    sleep(15 * SECOND).await;
+    assert!(cluster.stored_bytes(SESSIONS) < 10_000);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_field_shows_the_later_of_two_concurrent_values() {
+    let cluster = Cluster::new(3).await;
+    let orders = |node| cluster.store(node).map(ORDERS).unwrap().at(Level::ONE);
+    cluster.network.isolate(NodeId::new(1));
+    for (key, earlier, later) in [("ada", 1, 2), ("bob", 2, 1)] {
+        orders(earlier).insert(key, "address", "old").await.unwrap();
+        sleep(SECOND).await;
+        orders(later).insert(key, "address", "new").await.unwrap();
+    }
+    cluster.network.mend_all();
+    for key in ["ada", "bob"] {
+        let order = orders(3).at(Level::ALL).get(key).await.unwrap();
+        assert_eq!(order.get_all("address").len(), 2);
+        assert_eq!(order.get("address").unwrap(), "new");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_second_node_can_be_removed_as_soon_as_a_replaced_one_is_ready() {
+    let mut cluster = Cluster::new(3).await;
+    cluster.stop(3).await;
+    cluster.disks.remove(&3);
+    cluster.start(3, Start::Join).await;
+    cluster.store(3).ready().await.unwrap();
+    cluster.network.isolate(NodeId::new(2));
+    let completed = cluster.store(1).remove_node(2).await.unwrap();
+    assert_eq!(completed.view.nodes(), [1, 3].map(NodeId::new));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_node_without_a_quorum_is_unhealthy_and_stores_no_quorum_write() {
+    let cluster = Cluster::new(3).await;
+    sleep(5 * SECOND).await;
+    cluster.network.isolate(NodeId::new(3));
+    sleep(10 * SECOND).await;
+    let reason = cluster.store(3).health().unwrap_err().to_string();
+    assert!(reason.contains("no quorum"), "{reason}");
+    assert_eq!(cluster.store(1).health(), Ok(()));
+
+    assert_eq!(cluster.sessions(3).put("ada", "session").await.unwrap_err().outcome(), Outcome::NotDone);
+    let notes = cluster.store(3).causal(NOTES).unwrap();
+    assert_eq!(notes.put("ada", "note", &Context::default()).await.unwrap_err().outcome(), Outcome::NotDone);
+    assert_eq!(cluster.stored_bytes(SESSIONS) + cluster.stored_bytes(NOTES), 0);
+
+    cluster.network.mend_all();
+    cluster.sessions(3).put("ada", "session").await.unwrap();
+    sleep(SECOND / 2).await;
+    assert_eq!(cluster.store(3).health(), Ok(()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_handle_can_be_opened_by_name() {
+    let cluster = Cluster::new(1).await;
+    let store = cluster.store(1);
+    store.last_writer_named("sessions").unwrap().put("ada", "session").await.unwrap();
+    assert_eq!(cluster.sessions(1).get("ada").await, Ok(Some("session".into())));
+    assert!(store.register_named("flags").is_ok() && store.consensus_named("locks").is_ok());
+    let error = store.causal_named("note").unwrap_err();
+    assert!(error.to_string().contains(r#"keyspace "note" is not configured"#), "{error}");
+}
