@@ -6,11 +6,9 @@ mod backups;
 mod events;
 mod observer;
 mod status;
-mod waiting;
 mod world;
 
 use std::collections::BTreeSet;
-use std::io::Write;
 use std::sync::Mutex;
 use std::thread;
 
@@ -58,11 +56,6 @@ fn check(nodes: usize, event: Event) {
             panic!("{report}");
         }
     }
-    for pair in waiting::PAIRS.iter().filter(|pair| pair.event == event.name) {
-        // The harness would capture `eprintln!`.
-        let _ =
-            writeln!(std::io::stderr(), "skipped: {:?} in {}: {}", pair.subjects, pair.event, pair.reason);
-    }
 }
 
 /// Ends at the first event that breaks a property, and returns a report.
@@ -77,7 +70,7 @@ fn run(seed: u64, nodes: usize, events: &[Event]) -> Result<(), String> {
         let mut world = World::start(seed, nodes).await.map_err(|error| format!("{heading}: {error}"))?;
         let mut report = Ok(());
         for event in events {
-            let violations = unexpected(event, world.go_through(event).await);
+            let violations = world.go_through(event).await;
             if !violations.is_empty() {
                 report = Err(format!("{heading}, in `{}`:\n{}", event.name, summary(&violations)));
                 break;
@@ -86,14 +79,6 @@ fn run(seed: u64, nodes: usize, events: &[Event]) -> Result<(), String> {
         world.shut_down().await;
         report
     })
-}
-
-/// Leaves out the violations of the pairs that are known to fail.
-fn unexpected(event: &Event, mut violations: Vec<Violation>) -> Vec<Violation> {
-    for pair in waiting::PAIRS.iter().filter(|pair| pair.event == event.name) {
-        violations.retain(|violation| !pair.covers(violation));
-    }
-    violations
 }
 
 /// The first violation of each property by each subject.

@@ -34,11 +34,11 @@ impl Service for Leaderless {
         let keyspaces = keyspaces.into_iter().map(|(name, keyspace)| (KeyspaceId::from_name(name), keyspace));
         let store = node.cluster.quorum("store", keyspaces.collect::<Vec<_>>()).await?;
         Ok(vec![
-            Access::new(VALUE, store.last_writer("values".into())?),
-            Access::new(SESSION, Sessions(store.last_writer("sessions".into())?)),
-            Access::new(CAUSAL, store.causal("causal".into())?),
-            Access::new(REGISTER, store.register("registers".into())?),
-            Access::new(CONSENSUS, store.consensus("consensus".into())?),
+            Access::new(VALUE, store.last_writer_named("values")?),
+            Access::new(SESSION, Sessions(store.last_writer_named("sessions")?)),
+            Access::new(CAUSAL, store.causal_named("causal")?),
+            Access::new(REGISTER, store.register_named("registers")?),
+            Access::new(CONSENSUS, store.consensus_named("consensus")?),
             Access::new(SET, store.set("sets")?),
             Access::new(MAP, store.map("maps")?),
             Access::new(COUNTER, store.counter("counters")?),

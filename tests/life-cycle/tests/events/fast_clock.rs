@@ -26,7 +26,5 @@ async fn run(world: &mut World) -> Result {
     world.cluster.set_clock_ahead(node, Duration::ZERO);
     world.cluster.restart(node).await?;
     world.until_ready().await?;
-    // The true time passes the latest timestamp that the wrong clock has given out.
-    world.run_for(30).await;
     Ok(())
 }
