@@ -53,7 +53,7 @@ async fn the_status_has_each_kind_of_service_and_no_key_or_value() {
         node.quorum("users", [("names".into(), Keyspace::LAST_WRITER)]).await?;
         Ok::<_, quorate::cluster::Error>((kv, shards))
     };
-    let cluster =
+    let mut cluster =
         TestCluster::start_with(3, |config| config.zone = Some("east".to_owned()), start).await.unwrap();
     cluster.app(0).0.put("private-key", "private-value").await.unwrap();
     cluster.app(0).1.propose("private-key", 1_u64).await.unwrap();
@@ -74,6 +74,15 @@ async fn the_status_has_each_kind_of_service_and_no_key_or_value() {
     assert!(status["nodes"][2]["disk_used_bytes"].as_u64() > Some(0));
     let leader = cluster.app(0).0.node().status().leader.unwrap().get() as usize - 1;
     assert_eq!(status["services"][1]["replicas"][leader]["role"], "leader");
+
+    // A node that restarts alone still knows the members of each service.
+    for number in 0..3 {
+        cluster.crash(number).await;
+    }
+    cluster.restart(0).await.unwrap();
+    let alone = self::status(cluster.node(0)).await;
+    assert_eq!(column(&alone["findings"], "cause"), json!(["no_majority"]), "{alone:#}");
+    assert_eq!(alone["findings"][0]["services"], json!(["counter", "kv", "shards", "users"]));
     cluster.shutdown().await;
 }
 

@@ -19,8 +19,7 @@ fn causes_of(event: &str, release: Release) -> &'static [&'static str] {
         "canary" | "upgrade" => &["versions_differ"],
         "crash" | "rolling_restart" => &["node_unreachable"],
         "fast_clock" => &["wrong_clock"],
-        // No node answers meanwhile, and the first verdict depends on how many nodes are back by then.
-        "full_stop" => &["no_majority or no_leader or node_unreachable"],
+        "full_stop" => &["no_majority"],
         "full_store" => &["store_nearly_full"],
         // The two sides of the partition see different things.
         "isolation" => &["no_majority", "node_unreachable"],
@@ -44,12 +43,6 @@ struct State {
     missing: BTreeSet<&'static str>,
     verdicts: BTreeSet<String>,
     false_claim: Option<String>,
-}
-
-impl State {
-    fn note(&mut self, cause: &str) {
-        self.missing.retain(|wanted| wanted.split(" or ").all(|name| name != cause));
-    }
 }
 
 impl Expectation {
@@ -97,13 +90,13 @@ impl Expectation {
         let mut state = self.0.lock().unwrap();
         let findings = status["findings"].as_array().unwrap();
         if let Some(first) = findings.first() {
-            state.note(first["cause"].as_str().unwrap());
+            state.missing.remove(first["cause"].as_str().unwrap());
             state.verdicts.insert(format!("{}: {}", first["cause"], status["verdict"]));
         }
         for finding in findings {
             let cause = finding["cause"].as_str().unwrap();
             if finding["warning"] == true {
-                state.note(cause);
+                state.missing.remove(cause);
             }
             let is_true = match cause {
                 "disk_stalled" => causes.of(number(status, finding)).contains(&Cause::Disk),

@@ -27,6 +27,13 @@ impl Shared {
             ..ReplicaReport::default()
         };
 
+        // After a restart, the view is empty until the metadata has a leader. That must not look like a lost disk.
+        if view.nodes.is_empty() {
+            report.members.clone_from(&metadata.members);
+            report.copies = metadata.copies;
+            report.committed_version = None;
+        }
+
         let is_restoring = self.awaits_restore(&view) || view.running_restore().is_some();
         // `None` is the least, so it stands for a range without a majority.
         let spare_votes = ranges(&view).map(|range| view.spare_votes(range)).min().flatten();

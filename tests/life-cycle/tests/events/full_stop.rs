@@ -4,6 +4,7 @@ use futures_util::future::try_join_all;
 use quorate_life_cycle::Result;
 
 use super::Event;
+use crate::observer::Cause;
 use crate::world::World;
 
 pub(super) const EVENT: Event = Event { name: "full_stop", run: |world| Box::pin(run(world)) };
@@ -25,5 +26,10 @@ async fn run(world: &mut World) -> Result {
         world.cluster.stop(node).await;
     }
     world.run_for(20).await;
+    // One host is back before the others, and its status must say what it waits for.
+    let first = world.any_node();
+    world.causes.add(first, Cause::NoMajority);
+    world.cluster.restart(first).await?;
+    world.run_for(3).await;
     Ok(world.cluster.start_stopped().await?)
 }
