@@ -54,6 +54,8 @@ pub(super) struct Peer {
     notices: u64,
     /// The passes over its buckets that are due: the current one, and at most one more.
     fetches: u8,
+    /// How many of those passes `ready` waits for. It leaves out those that probes ask for, because probes can go on without end.
+    awaited_fetches: u8,
     /// The first key of the current pass's next page.
     cursor: u64,
     needs_start_notice: bool,
@@ -171,20 +173,21 @@ impl Peers {
         self.peers.get(&node).is_none_or(|peer| peer.liveness != Liveness::Up)
     }
 
-    /// Whether no exchange is due, other than with peers that are down.
+    /// Whether no awaited exchange is due, other than with peers that are down.
     pub(super) fn is_settled(&self) -> bool {
         let is_settled = |peer: &Peer| match peer.liveness {
-            Liveness::Up => peer.fetches == 0,
+            Liveness::Up => peer.awaited_fetches == 0,
             Liveness::New => false,
             Liveness::Down(_) => true,
         };
         !matches!(self.phase, Phase::Starting { .. }) && self.peers.values().all(is_settled)
     }
 
+    /// Acts on a probe, whose sender may have served this node's keys.
     pub(super) fn fetch_from_members(&mut self) {
         for (node, peer) in &mut self.peers {
             if self.members.contains(*node) {
-                peer.fetch();
+                peer.fetch_in_background();
             }
         }
     }
@@ -287,10 +290,16 @@ impl Peer {
         self.cursor = next.unwrap_or(0);
         if next.is_none() {
             self.fetches = self.fetches.saturating_sub(1);
+            self.awaited_fetches = self.awaited_fetches.saturating_sub(1);
         }
     }
 
     fn fetch(&mut self) {
+        self.fetch_in_background();
+        self.awaited_fetches = self.fetches;
+    }
+
+    fn fetch_in_background(&mut self) {
         self.fetches = (self.fetches + 1).min(2);
     }
 }
