@@ -80,3 +80,90 @@ async fn a_limiter_that_is_created_on_a_ready_node_has_its_buckets_and_keeps_the
     cluster.ready().await.unwrap();
     assert_eq!(admitted(&daily(cluster.node(0)).await.unwrap()).await, 0);
 }
+
+/// Checks one new user after another on each limiter, without end.
+async fn keep_checking(limiters: Vec<DistributedLimiter>) {
+    for user in 1_000_000_u64.. {
+        join_all(limiters.iter().map(|limiter| limiter.check(&user))).await;
+        sleep(Duration::from_millis(20)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+#[cfg_attr(debug_assertions, ignore = "slow")]
+async fn a_node_starts_although_members_with_too_short_a_deadline_keep_probing_it() {
+    let mut cluster = TestCluster::start(3, start_app).await.unwrap();
+    cluster.stop_when_safe(0).await.unwrap();
+    // One pass over a member's buckets then takes longer than the pause between two probes.
+    let limiter = cluster.app(1).clone();
+    join_all((0..30_000_u64).map(async |user| limiter.check(&user).await)).await;
+    let round_trip = Duration::from_millis(160);
+    cluster.set_round_trip(round_trip);
+    tokio::spawn(keep_checking(vec![cluster.app(1).clone(), cluster.app(2).clone()]));
+
+    cluster.config_mut(0).round_trip = round_trip;
+    cluster.restart(0).await.unwrap();
+    soon(cluster.node(0).ready()).await.unwrap();
+    assert_eq!(admitted(cluster.app(0)).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deploy_that_replaces_the_only_service_renews_no_quota() {
+    let mut cluster = used_up().await;
+    let next_release = async |node: &Cluster| {
+        node.raft("added", Counter::<true>::default()).await?;
+        start_app(node).await
+    };
+    for number in 0..3 {
+        cluster.stop_when_safe(number).await.unwrap();
+        cluster.config_mut(number).adding.push("added".to_owned());
+        cluster.config_mut(number).removing.push("counter".to_owned());
+        cluster.restart_with(number, next_release).await.unwrap();
+        sleep(Duration::from_secs(5)).await;
+        assert_eq!(admitted(cluster.app(number)).await, 0, "on node {number}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+#[cfg_attr(debug_assertions, ignore = "slow")]
+async fn growing_and_shrinking_reject_nothing_at_90_percent_and_renew_no_quota() {
+    let start_both = async |node: &Cluster| {
+        start_app(node).await?;
+        node.rate_limiter("busy", Quota::per_second(20, 10).unwrap()).await
+    };
+    let mut cluster = TestCluster::start(3, start_both).await.unwrap();
+    cluster.set_round_trip(Duration::from_millis(2));
+    assert_eq!(admitted(&daily(cluster.node(0)).await.unwrap()).await, USERS);
+    let (serving, targets) = tokio::sync::watch::channel(Vec::<DistributedLimiter>::new());
+    let serve_on = |cluster: &TestCluster<DistributedLimiter>, numbers: std::ops::Range<usize>| {
+        serving.send_replace(numbers.map(|number| cluster.app(number).clone()).collect());
+    };
+    serve_on(&cluster, 0..3);
+    let load = async {
+        for turn in 0.. {
+            let limiter = targets.borrow().iter().cycle().nth(turn % 60).unwrap().clone();
+            let checks = join_all((0..8_u64).map(async |tenant| limiter.check(&tenant).await));
+            let results = tokio::join!(checks, sleep(Duration::from_secs(1) / 18)).0;
+            assert!(results.iter().all(Result::is_ok), "{results:?} in turn {turn}");
+        }
+    };
+    let resize = async {
+        for _ in 0..3 {
+            let new = cluster.add_node().await.unwrap();
+            soon(cluster.node(new).ready()).await.unwrap();
+            serve_on(&cluster, 0..new + 1);
+            assert_eq!(admitted(&daily(cluster.node(new)).await.unwrap()).await, 0, "on node {new}");
+        }
+        for old in 0..3 {
+            serve_on(&cluster, old + 1..6);
+            cluster.remove_node(old).await.unwrap();
+            sleep(Duration::from_secs(2)).await;
+            assert_eq!(admitted(&daily(cluster.node(5)).await.unwrap()).await, 0, "without node {old}");
+        }
+    };
+    tokio::select! {
+        biased;
+        () = resize => {}
+        () = load => {}
+    }
+}

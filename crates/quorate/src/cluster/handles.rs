@@ -80,9 +80,8 @@ pub(super) struct Handles(Mutex<State>);
 #[derive(Default)]
 pub(super) struct State {
     pub(super) first_group: Option<Arc<dyn Group>>,
-    /// The first group that is in neither `adding` nor `removing`, and so exists on all nodes throughout a deploy.
     #[cfg(feature = "resilience-distributed")]
-    pub(super) first_lasting_group: Option<Arc<dyn Group>>,
+    pub(super) rate_limit_group: Option<super::rate_limits::FollowedGroup>,
     pub(super) call_handlers: Vec<Registration>,
     /// The calls that those handlers are answering.
     pub(super) open_calls: OpenCalls,
@@ -100,11 +99,6 @@ pub(super) struct State {
 impl Handles {
     pub(super) fn add_raft<S: StateMachine>(&self, node: &Node<S>) {
         self.lock().first_group.get_or_insert_with(|| Arc::new(node.clone()));
-    }
-
-    #[cfg(feature = "resilience-distributed")]
-    pub(super) fn add_lasting_raft<S: StateMachine>(&self, node: &Node<S>) {
-        self.lock().first_lasting_group.get_or_insert_with(|| Arc::new(node.clone()));
     }
 
     #[cfg(feature = "kv-redb")]

@@ -17,7 +17,7 @@ impl Cluster {
     /// [`Quota`](quorate_resilience::rate_limit::Quota).
     ///
     /// Call it on each node, with the same name and quota, after a Raft service has started. The keys are spread over the members of the
-    /// first such service that is in neither `adding` nor `removing`, or else of the first. They follow a change within a second. Until
+    /// first such service, where those in `removing` and then those in `adding` come last. They follow a change within a second. Until
     /// this node has joined, it counts as the only member, so serve requests only once it is [`ready`](Self::ready).
     ///
     /// The call waits until the limiter has [fetched its buckets](Limiters::ready). A repeated call returns the same limiter. If you have
@@ -72,6 +72,21 @@ impl Cluster {
         limiters.ready().await;
     }
 
+    /// Makes the limiters follow the members of a service that has started, unless an earlier service is as suitable.
+    pub(super) fn offer_to_rate_limits(&self, service: &str, group: Arc<dyn Group>) {
+        let stage = if self.config.adding.iter().any(|it| it == service) {
+            Stage::Adding
+        } else if self.config.removing.iter().any(|it| it == service) {
+            Stage::Removing
+        } else {
+            Stage::Lasting
+        };
+        let mut handles = self.handles.lock();
+        if handles.rate_limit_group.as_ref().is_none_or(|followed| stage < followed.stage) {
+            handles.rate_limit_group = Some(FollowedGroup { group, stage });
+        }
+    }
+
     /// Starts the node's limiters on the first call.
     async fn limiters(&self) -> Result<Limiters, Error> {
         let transport = Arc::clone(&self.resources().await?.transport);
@@ -95,6 +110,22 @@ impl Cluster {
         handles.rate_limits = Some(RateLimits { limiters: limiters.clone(), task });
         Ok(limiters)
     }
+}
+
+/// The service over whose members the keys are spread.
+pub(super) struct FollowedGroup {
+    group: Arc<dyn Group>,
+    stage: Stage,
+}
+
+/// What a deploy does with a service. The most suitable comes first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Stage {
+    Lasting,
+    /// It has members, but some nodes may not run it.
+    Removing,
+    /// It has no members until the last node runs it.
+    Adding,
 }
 
 /// The node's limiters, and the task that updates their members. Dropping it stops both.
@@ -131,10 +162,8 @@ async fn follow_members(
     Ok(())
 }
 
-/// A service that a rolling deploy adds has no members until its last node runs it, so it is followed only if there is no other.
 fn followed_group(handles: &Handles) -> Option<Arc<dyn Group>> {
-    let handles = handles.lock();
-    handles.first_lasting_group.clone().or_else(|| handles.first_group.clone())
+    handles.lock().rate_limit_group.as_ref().map(|followed| Arc::clone(&followed.group))
 }
 
 async fn update_members(limiters: &Limiters, handles: &Handles) {

@@ -97,16 +97,18 @@ impl Cluster {
         declared_version: Option<u32>,
     ) -> Result<(), Error> {
         node.name_service(slot.name());
-        #[cfg(feature = "resilience-distributed")]
-        let is_lasting = !self.config.adding.iter().chain(&self.config.removing).any(|it| it == slot.name());
         let service = slot.name().to_owned();
-        let group = Group { service, node: node.clone(), server, size: self.config.size, declared_version };
+        let group = Group {
+            service: service.clone(),
+            node: node.clone(),
+            server,
+            size: self.config.size,
+            declared_version,
+        };
         slot.fill(Arc::new(group)).await?;
         self.handles.add_raft(node);
         #[cfg(feature = "resilience-distributed")]
-        if is_lasting {
-            self.handles.add_lasting_raft(node);
-        }
+        self.offer_to_rate_limits(&service, Arc::new(node.clone()));
         Ok(())
     }
 }
