@@ -191,7 +191,7 @@ impl BackupTask {
             None => self.write(&run, &folder, attempts).await?,
         };
         let newest = Op::put(NEWEST_KEY, folder::time_of(&name));
-        if let Err(error) = folder.prune(self.settings.keep, Some(name)).await {
+        if let Err(error) = folder.prune(self.settings.keep, self.clock.now(), Some(name)).await {
             run.warn(error.to_string());
         }
         // The backup exists, so a failure here must not fail the run.
@@ -204,7 +204,7 @@ impl BackupTask {
     /// Writes and uploads a backup, and returns its name.
     async fn write(&self, run: &Run, folder: &Folder, mut attempts: Attempts) -> Result<String, BoxError> {
         // This frees a full directory once the operator has lowered `keep`. The deletion after the backup reports any failure.
-        let _ = folder.prune(self.settings.keep, None).await;
+        let _ = folder.prune(self.settings.keep, self.clock.now(), None).await;
         let started = self.clock.now().max(SystemTime::UNIX_EPOCH);
         let mut draft = folder.begin(started).await?;
         let backup_name = draft.name().to_owned();

@@ -3,10 +3,11 @@
 //! A backup is the folder `TIME-CLUSTER-SERIES`. Its name ends in `.partial` while it is written, and in `.pending` until it is uploaded.
 //! Anything else in the directory, such as the backups of another cluster or series, is left alone.
 
+use std::cmp::Reverse;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use quorate_core::ClusterId;
 use quorate_core::internal::fs::rename_durably;
@@ -106,12 +107,18 @@ impl Folder {
         Ok(complete.await?.into_iter().find(|name| names.contains(name)))
     }
 
-    /// Deletes the oldest backups beyond `keep`, and the incomplete ones. `newest` counts as the newest, even if the clock was set back.
-    pub(super) async fn prune(&self, keep: usize, newest: Option<String>) -> Result<(), BoxError> {
+    /// Deletes the oldest backups beyond `keep`, and the incomplete ones. `newest` counts as the newest, whatever its time.
+    pub(super) async fn prune(
+        &self,
+        keep: usize,
+        now: SystemTime,
+        newest: Option<String>,
+    ) -> Result<(), BoxError> {
         let folder = self.clone();
         let prune = move || {
             let mut others = folder.list("").map_err(|error| error.to_string())?;
             others.retain(|name| Some(name) != newest.as_ref());
+            others.sort_by_cached_key(|name| Reverse(age(&time_of(name), now).unwrap_or(Duration::MAX)));
             let others_kept = if newest.is_some() { keep - 1 } else { keep };
             others.truncate(others.len().saturating_sub(others_kept));
             let incomplete = folder.list(PARTIAL).map_err(|error| error.to_string())?;
@@ -170,6 +177,15 @@ impl Folder {
 pub(super) fn time_of(name: &str) -> String {
     assert!(name.get(..20).is_some_and(is_time), "the name is that of a backup");
     format!("{}-{}-{}:{}:{}", &name[..4], &name[4..6], &name[6..11], &name[11..13], &name[13..20])
+}
+
+/// The age of a backup that began at `time`, which has the form of RFC 3339.
+///
+/// A time in the future means that a clock is wrong. The size of the error counts as age, so that such a backup neither silences the alert
+/// nor takes the place of later backups.
+pub(super) fn age(time: &str, now: SystemTime) -> Option<Duration> {
+    let began = humantime::parse_rfc3339(time).ok()?;
+    Some(now.duration_since(began).unwrap_or_else(|ahead| ahead.duration()))
 }
 
 /// Whether the text has the form `20270103T160502.123Z`.

@@ -8,7 +8,7 @@ use quorate_kv::{Entry, Kv};
 use quorate_raft::client::Consistency;
 use tokio::time::sleep;
 
-use super::NEWEST_KEY;
+use super::{NEWEST_KEY, folder};
 use crate::cluster::lifecycle::{Lifecycle, Urgency};
 use crate::cluster::wall_clock::WallClock;
 
@@ -41,9 +41,7 @@ pub(super) fn spawn(node: NodeId, store: &Kv, interval: Duration, lifecycle: Lif
 }
 
 fn age(record: &Entry, now: SystemTime) -> Option<Duration> {
-    let began = humantime::parse_rfc3339(std::str::from_utf8(&record.value).ok()?).ok()?;
-    // A time in the future means that a clock is wrong. The size of the error counts as age, so that the alert is not silenced.
-    Some(now.duration_since(began).unwrap_or_else(|ahead| ahead.duration()))
+    folder::age(std::str::from_utf8(&record.value).ok()?, now)
 }
 
 const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
