@@ -72,6 +72,40 @@ mod named {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_positional_server_rejects_a_named_request() {
+        async fn check<T: Serialize + serde::de::DeserializeOwned + Send + 'static>(request: T) {
+            let network = MemoryNetwork::new(ClusterId::new(1));
+            let one = network.join(NodeId::new(1));
+            let two = network.join(TWO);
+            let _registration = Rpc::<T, ()>::new(ProtocolId::USER).serve(&two, async |_, _| Ok(()));
+            let error = Rpc::<T, ()>::named(ProtocolId::USER).call(&one, TWO, &request).await.unwrap_err();
+            assert_eq!(error.outcome(), Outcome::NotDone);
+            assert!(error.to_string().contains("invalid request"), "{error}");
+        }
+        check(()).await;
+        check(7_u64).await;
+        check((7_u64, 1_u8)).await;
+        check("text".to_owned()).await;
+        check(Old::Delete(7)).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_that_has_renamed_a_required_field_is_rejected() {
+        #[derive(Serialize)]
+        enum Renamed {
+            Get { number: u8 },
+        }
+        let network = MemoryNetwork::new(ClusterId::new(1));
+        let one = network.join(NodeId::new(1));
+        let two = network.join(TWO);
+        let _registration = Rpc::<Old, ()>::named(ProtocolId::USER).serve(&two, async |_, _| Ok(()));
+        let renamed = Rpc::<Renamed, ()>::named(ProtocolId::USER);
+        let error = renamed.call(&one, TWO, &Renamed::Get { number: 7 }).await.unwrap_err();
+        assert_eq!(error.outcome(), Outcome::NotDone);
+        assert!(error.to_string().contains("`id`"), "{error}");
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn a_json_value_is_carried_within_the_limits() {
         const ECHO: Rpc<Value, Value> = Rpc::named(ProtocolId::USER);
         let network = MemoryNetwork::new(ClusterId::new(1));

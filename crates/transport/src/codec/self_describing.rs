@@ -13,6 +13,7 @@ mod layout;
 mod losses;
 mod notes;
 mod removals;
+mod renames;
 mod rewrite;
 mod token;
 mod tree;

@@ -205,3 +205,17 @@ fn fields_survive_a_program_that_keeps_them_as_json_values() {
     round_trip((Some(()), None::<()>));
     refused::<Status>(&serde_json::json!({ "Held": 1, "Open": null }), "the type is an enum");
 }
+
+#[test]
+fn a_unit_inside_some_is_not_none() {
+    #[derive(Serialize, Deserialize, PartialEq, Debug)]
+    struct Marker;
+    #[derive(Serialize, Deserialize, PartialEq, Debug)]
+    #[serde(tag = "type")]
+    enum Buffered {
+        Options { unit: Option<()>, nested: Option<Result<Option<u8>, ()>> },
+    }
+    round_trip(vec![Some(Some(())), Some(None), None]);
+    round_trip((Some(Marker), Some(serde_json::Value::Null), None::<serde_json::Value>));
+    round_trip(Buffered::Options { unit: Some(()), nested: Some(Ok(None)) });
+}

@@ -1,6 +1,6 @@
 //! A value is changed by a type that lacks some of its fields.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use quorate_core::Schema;
@@ -38,7 +38,7 @@ fn assert_refused(result: Result<Value, String>, field: &str) {
     assert!(error.contains(&format!("`{field}`")), "{error}");
 }
 
-#[derive(Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 struct Item {
     id: u8,
 }
@@ -220,7 +220,200 @@ fn a_generated_default_hides_no_field() {
         #[serde(skip_deserializing, default = "next")]
         stamp: u64,
     }
-    assert_eq!(rewrite(&item(1, 7), |it: &mut Stamped| it.id = 2).unwrap()["new"], 7);
+    let stored = json!({ "id": 1, "stamp": 0, "new": 7 });
+    assert_eq!(rewrite(&stored, |it: &mut Stamped| it.id = 2).unwrap()["new"], 7);
+}
+
+#[derive(Serialize, Deserialize)]
+struct Slots {
+    current: Item,
+    next: Option<Item>,
+    queue: Vec<Item>,
+}
+
+fn slots() -> Value {
+    json!({ "current": item(1, 7), "next": item(2, 8), "queue": [item(3, 9)] })
+}
+
+#[test]
+fn a_struct_that_moves_onto_another_does_not_get_its_fields() {
+    assert_refused(rewrite(&slots(), |it: &mut Slots| it.current = it.next.take().unwrap()), "new");
+}
+
+#[test]
+fn an_item_that_moves_out_of_a_list_does_not_lose_its_fields() {
+    assert_refused(rewrite(&slots(), |it: &mut Slots| it.current = it.queue.remove(0)), "new");
+}
+
+#[test]
+fn a_struct_that_moves_into_a_list_does_not_leave_its_fields_behind() {
+    let archive = |it: &mut Slots| it.queue.push(std::mem::replace(&mut it.current, Item { id: 4 }));
+    assert_refused(rewrite(&slots(), archive), "new");
+}
+
+#[test]
+fn swapped_structs_do_not_exchange_their_fields() {
+    assert_refused(rewrite(&[item(1, 7), item(2, 8)], |it: &mut [Item; 2]| it.swap(0, 1)), "new");
+}
+
+#[test]
+fn a_value_that_moves_to_a_used_key_does_not_lose_its_fields() {
+    let rename = |map: &mut BTreeMap<String, Item>| {
+        let moved = map.remove("b").unwrap();
+        map.insert("a".into(), moved);
+    };
+    assert_refused(rewrite(&json!({ "a": item(1, 7), "b": item(2, 8) }), rename), "new");
+}
+
+#[test]
+fn one_struct_can_be_deleted_while_another_changes() {
+    let change = |it: &mut Slots| {
+        it.next = None;
+        it.current.id = 5;
+    };
+    assert_eq!(
+        rewrite(&slots(), change),
+        Ok(json!({ "current": item(5, 7), "next": null, "queue": [item(3, 9)] }))
+    );
+}
+
+#[test]
+fn a_struct_that_is_deleted_and_set_again_has_no_stale_field() {
+    let deleted = rewrite(&slots(), |it: &mut Slots| it.next = None).unwrap();
+    let set = rewrite(&deleted, |it: &mut Slots| it.next = Some(Item { id: 2 })).unwrap();
+    assert_eq!(set, json!({ "current": item(1, 7), "next": { "id": 2 }, "queue": [item(3, 9)] }));
+}
+
+#[test]
+fn an_item_can_be_deleted_from_a_set_in_any_order() {
+    let stored = Vec::from_iter((0..20).rev().map(|id| item(id, id)));
+    let hashed = rewrite(&stored, |set: &mut HashSet<Item>| _ = set.remove(&Item { id: 19 }));
+    let sorted = rewrite(&stored, |set: &mut BTreeSet<Item>| _ = set.remove(&Item { id: 19 }));
+    for written in [hashed, sorted] {
+        let mut items: Vec<Value> = serde_json::from_value(written.unwrap()).unwrap();
+        items.sort_by_key(|item| std::cmp::Reverse(item["id"].as_u64()));
+        assert_eq!(items, stored[1..]);
+    }
+}
+
+#[test]
+fn items_that_only_a_new_field_tells_apart_are_not_joined() {
+    let stored = json!([1, [item(1, 7), item(1, 8)]]);
+    let written = rewrite(&stored, |it: &mut (u8, BTreeSet<Item>)| it.0 = 2);
+    assert_eq!(written, Ok(json!([2, [item(1, 7), item(1, 8)]])));
+    assert_refused(rewrite(&stored, |it: &mut (u8, BTreeSet<Item>)| _ = it.1.insert(Item { id: 2 })), "new");
+}
+
+#[test]
+fn a_reordered_set_of_the_same_type_is_written() {
+    #[derive(PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+    #[serde(tag = "type")]
+    enum Grant {
+        Read {
+            #[serde(default)]
+            is_recursive: bool,
+        },
+        Write,
+    }
+    let stored = (1, vec![Grant::Write, Grant::Read { is_recursive: false }]);
+    let written = rewrite(&stored, |it: &mut (u8, BTreeSet<Grant>)| it.0 = 2);
+    assert_eq!(written, Ok(json!([2, [{ "type": "Read", "is_recursive": false }, { "type": "Write" }]])));
+}
+
+#[test]
+fn a_field_in_the_key_of_a_map_is_not_lost() {
+    #[derive(PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Debug)]
+    struct Wide {
+        id: u8,
+        #[serde(default)]
+        new: u8,
+    }
+    type Counts<Key> = (u8, BTreeMap<Key, u8>);
+    let wide = (1, BTreeMap::from([(Wide { id: 1, new: 7 }, 5)]));
+    let error = rewrite_under(Schema::exact(), &wide, |it: &mut Counts<Item>| it.0 = 2).unwrap_err();
+    assert!(error.contains("`new`"), "{error}");
+
+    let narrow = (1, BTreeMap::from([(Item { id: 1 }, 5)]));
+    let declared = rewrite_under(Schema::exact().removed(&["Item.new"]), &wide, |_: &mut Counts<Item>| {});
+    assert_eq!(declared, Ok(encode(&narrow)));
+    let widened = rewrite_under(Schema::exact(), &narrow, |it: &mut Counts<Wide>| it.0 = 2).unwrap();
+    assert_eq!(CODEC.decode(&widened), Ok((2, BTreeMap::from([(Wide { id: 1, new: 0 }, 5)]))));
+}
+
+#[derive(Serialize, Deserialize)]
+struct Account {
+    id: u8,
+    #[serde(default)]
+    credit: u8,
+}
+
+#[test]
+fn a_renamed_field_does_not_start_again_from_its_default() {
+    let stored = json!({ "id": 1, "balance": 70 });
+    assert_refused(rewrite(&stored, |it: &mut Account| it.credit += 5), "balance");
+    assert_refused(rewrite(&stored, |_: &mut Account| {}), "credit");
+    assert_refused(rewrite(&stored, |it: &mut Flat<Account>| it.inner.credit += 5), "balance");
+    assert_refused(rewrite(&[&stored], |it: &mut Vec<Option<Account>>| it.push(None)), "balance");
+}
+
+#[test]
+fn a_rollback_does_not_store_a_field_beside_its_alias() {
+    // A release with `#[serde(alias = "credit")] funds` would fail at a duplicate field.
+    assert_refused(rewrite(&json!({ "id": 1, "funds": 70 }), |it: &mut Account| it.credit += 5), "funds");
+}
+
+#[test]
+fn a_declared_removal_beside_an_addition_is_no_rename() {
+    let add = |it: &mut Account| it.credit += 5;
+    let stored = json!({ "id": 1, "balance": 70 });
+    let upgraded = rewrite_under(Schema::exact().removed(&["Account.balance"]), &stored, add);
+    assert_eq!(as_json(&upgraded.unwrap()), json!({ "id": 1, "credit": 5 }));
+    let rolled_back = rewrite_under(Schema::exact().removed(&["Account.credit"]), &stored, add);
+    assert_eq!(as_json(&rolled_back.unwrap()), json!({ "id": 1, "credit": 5, "balance": 70 }));
+}
+
+#[test]
+fn older_and_newer_structs_in_one_value_are_no_rename() {
+    let stored = json!({ "older": { "id": 1 }, "newer": { "id": 1, "credit": 1, "new": 7 } });
+    let add = |map: &mut BTreeMap<String, Account>| map.get_mut("newer").unwrap().credit += 1;
+    assert_eq!(
+        rewrite(&stored, add),
+        Ok(json!({ "older": { "id": 1, "credit": 0 }, "newer": { "id": 1, "credit": 2, "new": 7 } }))
+    );
+}
+
+#[test]
+fn an_unset_field_that_is_skipped_can_be_set_beside_a_new_one() {
+    #[derive(Serialize, Deserialize)]
+    struct Sparse {
+        id: u8,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        note: Option<u8>,
+    }
+    let noted = json!({ "id": 1, "note": 2, "new": 7 });
+    assert_eq!(rewrite(&item(1, 7), |it: &mut Sparse| it.note = Some(2)), Ok(noted.clone()));
+    assert_eq!(rewrite(&noted, |it: &mut Flat<Sparse>| it.inner.note = None), Ok(item(1, 7)));
+}
+
+#[test]
+fn a_field_is_kept_in_nested_enums() {
+    #[derive(Serialize, Deserialize)]
+    #[serde(tag = "kind", content = "data")]
+    enum Adjacent {
+        Order(Result<Tagged, u8>),
+    }
+    let order = |id| json!({ "kind": "Order", "data": { "Ok": { "type": "Open", "id": id, "new": 7 } } });
+    assert_eq!(rewrite(&order(1), |it| *it = Adjacent::Order(Ok(Tagged::Open { id: 2 }))), Ok(order(2)));
+    assert_refused(rewrite(&order(1), |it| *it = Adjacent::Order(Ok(Tagged::Paid { id: 1 }))), "new");
+}
+
+#[test]
+fn a_large_map_keeps_the_fields_of_each_value() {
+    let map = |first| {
+        BTreeMap::from_iter((0..300).map(|key| (key.to_string(), item(if key == 0 { first } else { 1 }, 7))))
+    };
+    let change = |it: &mut std::collections::HashMap<String, Item>| it.get_mut("0").unwrap().id = 2;
+    assert_eq!(rewrite(&map(1), change), Ok(json!(map(2))));
 }
 
 proptest! {

@@ -3,12 +3,13 @@
 //! - A field goes back into the struct at the same place: under the same field, map key, variant and position in a tuple.
 //! - The items of a list have no place, so an item keeps its fields if it is unchanged.
 //! - A deleted struct takes its fields along. If the change also adds a struct, that may be the same one, so the fields have no place.
+//! - A struct has moved if it is gone from its place, and an equal one has appeared at another. Its fields then have no place either.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::differences::{is_newtype, tags};
-use super::notes::Note;
-use super::tree::{Content, Entry, Node, by_key};
+use super::notes::{Note, Notes};
+use super::tree::{Content, Entry, Node, by_key, in_order_of};
 
 /// The name of a field that has no place.
 type Placed<'a, T> = Result<T, &'a str>;
@@ -38,13 +39,14 @@ pub(super) fn put_back<'a>(
     changed: &Node<'a>,
     unread: &Unread<'a>,
 ) -> Placed<'a, Node<'a>> {
-    Carry { unread, may_have_moved: adds_struct(baseline, changed) }.value(stored, baseline, changed)
+    let mut arrivals = Arrivals::default();
+    arrivals.compare(baseline, changed);
+    Carry { unread, arrivals }.value(stored, baseline, changed)
 }
 
 struct Carry<'t, 'a> {
     unread: &'t Unread<'a>,
-    /// Whether a struct that is gone from its place may be at another.
-    may_have_moved: bool,
+    arrivals: Arrivals,
 }
 
 impl<'a> Carry<'_, 'a> {
@@ -56,6 +58,9 @@ impl<'a> Carry<'_, 'a> {
         // The type writes this field without reading it, and the change has set it.
         if self.unread.has(stored) {
             return Ok(changed.clone());
+        }
+        if self.arrivals.has(baseline) {
+            return Err(field);
         }
         let content = match (&stored.inner().content, &baseline.inner().content, &changed.content) {
             (_, _, Content::Some(inner)) => {
@@ -77,12 +82,16 @@ impl<'a> Carry<'_, 'a> {
             {
                 Content::Sequence(if is_tuple(changed) && base.len() == new.len() {
                     self.tuple(items, base, new)?
+                } else if matches!(changed.note, Some(Note::Set)) {
+                    let hashes = Vec::from_iter(items.iter().map(|item| self.hash_of_read_part(item)));
+                    self.list(items, &in_order_of(&hashes, base), new)?
                 } else {
-                    self.list(items, base, new)?
+                    self.list(items, &Vec::from_iter(base), new)?
                 })
             }
             // The change has deleted each struct that was here.
-            _ if has_struct(baseline) && !has_struct(changed) && !self.may_have_moved => {
+            _ if has_struct(baseline) && !has_struct(changed) => {
+                self.delete(stored, baseline)?;
                 return Ok(changed.clone());
             }
             _ => return Err(field),
@@ -108,8 +117,8 @@ impl<'a> Carry<'_, 'a> {
             entries.push(Entry { key: entry.key.clone(), value });
         }
         for entry in stored.iter().filter(|entry| stored_only.contains_key(&entry.key.hash)) {
-            if baseline.contains_key(&entry.key.hash) {
-                self.delete(&entry.value)?;
+            if let Some(base) = baseline.get(&entry.key.hash) {
+                self.delete(&entry.value, &base.value)?;
             } else if self.unread.has(&entry.value) {
                 entries.push(entry.clone());
             } else if let Some(field) = self.unread.first_in(&entry.value) {
@@ -133,7 +142,7 @@ impl<'a> Carry<'_, 'a> {
     fn list(
         &self,
         stored: &[Node<'a>],
-        baseline: &[Node<'a>],
+        baseline: &[&Node<'a>],
         changed: &[Node<'a>],
     ) -> Placed<'a, Vec<Node<'a>>> {
         let mut unused = BTreeMap::<u128, VecDeque<&Node<'a>>>::new();
@@ -153,51 +162,92 @@ impl<'a> Carry<'_, 'a> {
             }
             match self.unread.first_in(item) {
                 Some(field) if remaining.contains(&base.hash) => return Err(field),
-                _ => self.delete(item)?,
+                _ => self.delete(item, base)?,
             }
         }
         Ok(items)
     }
 
-    fn delete(&self, stored: &Node<'a>) -> Placed<'a, ()> {
-        match self.unread.first_in(stored) {
-            Some(field) if self.may_have_moved => Err(field),
-            _ => Ok(()),
-        }
+    fn delete(&self, stored: &Node<'a>, baseline: &Node<'a>) -> Placed<'a, ()> {
+        let Some(field) = self.unread.first_in(stored) else { return Ok(()) };
+        let has_moved = baseline.find(&mut |part| self.arrivals.has(part).then_some(())).is_some();
+        if has_moved || self.arrivals.has_new_place { Err(field) } else { Ok(()) }
+    }
+
+    /// The hash of a stored value without its unread fields.
+    fn hash_of_read_part(&self, stored: &Node<'a>) -> u128 {
+        let mut read = stored.clone();
+        read.edit_entries(&|value| !self.unread.has(value));
+        Node::parse(&read.to_bytes(), &Notes::new()).map_or(stored.hash, |read| read.hash)
     }
 }
 
-/// Whether `changed` has a struct or map at a place where the baseline has none. A changed item of a list counts as a new one.
-fn adds_struct(baseline: &Node<'_>, changed: &Node<'_>) -> bool {
-    let baseline = baseline.inner();
-    let changed = changed.inner();
-    match (&baseline.content, &changed.content) {
-        _ if baseline.hash == changed.hash => false,
-        (Content::Map(base), Content::Map(new)) if is_same_struct(baseline, changed) => {
-            let base = by_key(base);
-            new.iter().any(|entry| match base.get(&entry.key.hash) {
-                Some(base) => adds_struct(&base.value, &entry.value),
-                None => has_struct(&entry.value),
-            })
-        }
-        (Content::Variant(base), Content::Variant(new)) if base.key.hash == new.key.hash => {
-            adds_struct(&base.value, &new.value)
-        }
-        (Content::Sequence(base), Content::Sequence(new)) if is_tuple(changed) && base.len() == new.len() => {
-            base.iter().zip(new).any(|(base, new)| adds_struct(base, new))
-        }
-        (Content::Sequence(base), Content::Sequence(new)) => {
-            let mut counts = BTreeMap::<u128, isize>::new();
-            for item in base {
-                *counts.entry(item.hash).or_default() += 1;
+/// The structs and maps that a change has put somewhere.
+#[derive(Default)]
+struct Arrivals {
+    /// The hash of each one that differs from the baseline at its place.
+    hashes: BTreeSet<u128>,
+    /// Whether one is at a place where the baseline has none. A changed item of a list counts as a new one.
+    has_new_place: bool,
+}
+
+impl Arrivals {
+    fn compare(&mut self, baseline: &Node<'_>, changed: &Node<'_>) {
+        let baseline = baseline.inner();
+        let changed = changed.inner();
+        match (&baseline.content, &changed.content) {
+            _ if baseline.hash == changed.hash => {}
+            (Content::Map(base), Content::Map(new)) if is_same_struct(baseline, changed) => {
+                self.hashes.insert(changed.hash);
+                let base = by_key(base);
+                for entry in new {
+                    match base.get(&entry.key.hash) {
+                        Some(base) => self.compare(&base.value, &entry.value),
+                        None => self.add(&entry.value),
+                    }
+                }
             }
-            new.iter().filter(|item| has_struct(item)).any(|item| {
-                let count = counts.entry(item.hash).or_default();
-                *count -= 1;
-                *count < 0
-            })
+            (Content::Variant(base), Content::Variant(new)) if base.key.hash == new.key.hash => {
+                self.compare(&base.value, &new.value);
+            }
+            (Content::Sequence(base), Content::Sequence(new))
+                if is_tuple(changed) && base.len() == new.len() =>
+            {
+                for (base, new) in base.iter().zip(new) {
+                    self.compare(base, new);
+                }
+            }
+            (Content::Sequence(base), Content::Sequence(new)) => {
+                let mut counts = BTreeMap::<u128, isize>::new();
+                for item in base {
+                    *counts.entry(item.hash).or_default() += 1;
+                }
+                for item in new {
+                    let count = counts.entry(item.hash).or_default();
+                    *count -= 1;
+                    if *count < 0 {
+                        self.add(item);
+                    }
+                }
+            }
+            _ => self.add(changed),
         }
-        _ => has_struct(changed),
+    }
+
+    /// Records each struct in a value that has no counterpart in the baseline.
+    fn add(&mut self, value: &Node<'_>) {
+        value.find::<()>(&mut |part| {
+            if matches!(part.content, Content::Map(_)) {
+                self.hashes.insert(part.hash);
+                self.has_new_place = true;
+            }
+            None
+        });
+    }
+
+    /// Whether a struct of the baseline is at another place after the change.
+    fn has(&self, baseline: &Node<'_>) -> bool {
+        self.hashes.contains(&baseline.inner().hash)
     }
 }
 

@@ -10,7 +10,7 @@ use quorate_core::Schema;
 use super::NEWTYPE;
 use super::notes::Note;
 use super::token::Token;
-use super::tree::{Content, Entry, Node, by_key};
+use super::tree::{Content, Entry, Node, by_key, in_order_of};
 
 /// Occurrences of one field that differ in the same way. The type treats them alike, so one test serves for all.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,6 +35,8 @@ pub(super) enum Kind {
     Changed,
     /// The field is inside a value that has no counterpart in the baseline.
     Unmatched,
+    /// The field is inside the key of a map, and the baseline's keys lack it.
+    InKey,
     /// The baseline has the field, and the stored value lacks it.
     Added,
     /// Like `Added`, for a field that `skip_serializing_if` has left out of the baseline.
@@ -80,6 +82,11 @@ impl<'a> Search<'a> {
             },
             (Content::Sequence(items), Content::Sequence(kept)) if items.len() == kept.len() => {
                 let is_tuple = matches!(baseline.note, Some(Note::Tuple));
+                let kept = if matches!(baseline.note, Some(Note::Set)) {
+                    in_order_of(&Vec::from_iter(items.iter().map(|item| item.hash)), kept)
+                } else {
+                    Vec::from_iter(kept)
+                };
                 for (position, (item, kept)) in items.iter().zip(kept).enumerate() {
                     let path = if is_tuple { path.wrapping_add(position as u128) } else { path };
                     self.item(item, kept, path);
@@ -123,6 +130,7 @@ impl<'a> Search<'a> {
                 self.unmatched(&entry.value, inner);
             }
         }
+        self.keys(&missing, kept, place);
         let added_values = BTreeSet::from_iter(added.values().map(|entry| entry.value.inner().hash));
         for entry in missing {
             let value = &entry.value;
@@ -139,6 +147,21 @@ impl<'a> Search<'a> {
         for name in skipped {
             if stored.iter().all(|entry| name_of(entry) != *name) {
                 self.add(difference(name, Kind::Skipped), baseline.at);
+            }
+        }
+    }
+
+    /// Finds the fields that the keys of the `missing` entries have, and that no key of the baseline has.
+    fn keys(&mut self, missing: &[&Entry<'a>], kept: &[Entry<'a>], place: u128) {
+        let stored = fields_of_keys(missing.iter().copied());
+        if stored.is_empty() {
+            return;
+        }
+        let known = fields_of_keys(kept);
+        let owner = kept.iter().find_map(|entry| entry.key.struct_name());
+        for (field, at) in stored {
+            if !known.contains_key(field) {
+                self.add(Difference { field, owner, kind: Kind::InKey, is_key: false, place }, at);
             }
         }
     }
@@ -173,6 +196,23 @@ impl<'a> Search<'a> {
     fn add(&mut self, difference: Difference<'a>, at: usize) {
         self.found.entry(difference).or_default().insert(at);
     }
+}
+
+/// The names of the fields inside the keys of a map, each with the offset of a struct that has it.
+fn fields_of_keys<'t, 'a: 't>(entries: impl IntoIterator<Item = &'t Entry<'a>>) -> BTreeMap<&'a str, usize> {
+    let mut fields = BTreeMap::new();
+    for entry in entries {
+        entry.key.find::<()>(&mut |part| {
+            if let Content::Map(entries) = &part.content {
+                fields.extend(entries.iter().map(|entry| (name_of(entry), part.at)));
+            }
+            if let Some(Note::Struct { skipped, .. }) = part.note {
+                fields.extend(skipped.iter().map(|name| (*name, part.at)));
+            }
+            None
+        });
+    }
+    fields
 }
 
 /// The sum of the hashes of a struct's tags, which is zero unless it is a variant of an enum with `#[serde(tag)]`.

@@ -41,7 +41,7 @@ pub(super) fn take_out(stored: &[u8], kept: &Noted, dropped: &mut Dropped) -> Re
                     *count = count.saturating_sub(offsets.len() as u64);
                 }
             }
-            Kind::Changed | Kind::Unmatched => {}
+            Kind::Changed | Kind::Unmatched | Kind::InKey => {}
         }
     }
     dropped.has_removed_data |= !removed.is_empty();

@@ -14,6 +14,7 @@ use super::encoder::Noted;
 use super::error::{Error, Result};
 use super::losses::NO_TYPE;
 use super::notes::Notes;
+use super::renames::{self, Rename};
 use super::tree::{Content, Node, by_key};
 
 /// Decodes a value as the user's type, and encodes the result. `None` if either step fails.
@@ -33,10 +34,16 @@ pub(super) fn rewrite(
     let after = Node::parse(&changed.bytes, &changed.notes)?;
 
     let findings = examine(&before, &Reference { source: stored, value: &base, reencode }, schema)?;
+    if let Some(rename) = renames::find(&before, &base, &findings.unread, schema) {
+        return Err(renamed(&rename));
+    }
     if after.hash == base.hash && findings.removed.is_empty() {
         return Ok(None);
     }
     findings.check_written()?;
+    if let Some(field) = findings.in_key {
+        return Err(no_place(field));
+    }
     before.edit_entries(&|value| !findings.removed.contains(&value.at));
     let Some(field) = findings.unread.first_in(&before) else { return Ok(Some(changed.bytes.to_vec())) };
 
@@ -64,6 +71,15 @@ pub(super) fn check_written(
     examine(&before, &Reference { source: stored, value: &base, reencode }, schema)?.check_written()
 }
 
+fn renamed(rename: &Rename<'_>) -> Error {
+    Error::new(format_args!(
+        "this program's type lacks the stored field `{}`, and the stored value lacks the type's field `{}`; keep a renamed \
+         field's stored name with `#[serde(rename)]`, or declare a removal with `Schema::removed`",
+        rename.stored.escape_debug(),
+        rename.own.escape_debug()
+    ))
+}
+
 fn no_place(field: &str) -> Error {
     Error::new(format_args!(
         "this program's type does not read the stored field `{}`, and the changed value has no place for it; make this change \
@@ -80,6 +96,8 @@ struct Findings<'a> {
     removed: BTreeSet<usize>,
     /// A field that the type reads, and does not write in any form.
     never_written: Option<&'a str>,
+    /// A field that the type drops from the key of a map. Without that field, the key is another one.
+    in_key: Option<&'a str>,
 }
 
 impl Findings<'_> {
@@ -104,9 +122,10 @@ fn examine<'a>(stored: &Node<'a>, baseline: &Reference<'_, 'a>, schema: Schema) 
         match difference.kind {
             Kind::Added | Kind::Skipped => {}
             Kind::Unmatched => _ = unmatched.insert(difference, offsets),
-            Kind::Missing | Kind::Dispensable if difference.is_declared(schema) => {
+            Kind::Missing | Kind::Dispensable | Kind::InKey if difference.is_declared(schema) => {
                 findings.removed.extend(offsets);
             }
+            Kind::InKey => findings.in_key = Some(difference.field),
             _ => undeclared.push(Suspect { difference, offsets }),
         }
     }

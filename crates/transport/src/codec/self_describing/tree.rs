@@ -2,7 +2,7 @@
 //!
 //! The bytes cannot be spliced, because a name is written once and later bytes refer to it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use xxhash_rust::xxh3::{xxh3_128, xxh3_128_with_seed};
 
@@ -61,6 +61,14 @@ impl<'a> Node<'a> {
         match &self.inner().content {
             Content::Variant(variant) => Some(variant),
             Content::Map(entries) if entries.len() == 1 => entries.first(),
+            _ => None,
+        }
+    }
+
+    /// The name of its struct or enum, if serde has given one.
+    pub(super) fn struct_name(&self) -> Option<&'static str> {
+        match self.note {
+            Some(Note::Struct { name, .. }) => Some(name),
             _ => None,
         }
     }
@@ -147,6 +155,20 @@ impl<'a> Node<'a> {
 /// The entries of a map, by the hashes of their keys.
 pub(super) fn by_key<'t, 'a>(entries: &'t [Entry<'a>]) -> BTreeMap<u128, &'t Entry<'a>> {
     entries.iter().map(|entry| (entry.key.hash, entry)).collect()
+}
+
+/// Sorts the items of a set so that each is at the position of its hash in `hashes`. The other items fill the gaps.
+pub(super) fn in_order_of<'t, 'a>(hashes: &[u128], items: &'t [Node<'a>]) -> Vec<&'t Node<'a>> {
+    assert_eq!(hashes.len(), items.len(), "each item needs a position");
+    let mut unused = BTreeMap::<u128, VecDeque<&Node<'a>>>::new();
+    for item in items {
+        unused.entry(item.hash).or_default().push_back(item);
+    }
+    let equal = Vec::from_iter(hashes.iter().map(|hash| unused.get_mut(hash).and_then(VecDeque::pop_front)));
+    let mut others = Vec::from_iter(unused.into_values().flatten());
+    others.sort_by_key(|item| item.at);
+    let mut others = others.into_iter();
+    equal.into_iter().filter_map(|item| item.or_else(|| others.next())).collect()
 }
 
 struct Parser<'a> {
