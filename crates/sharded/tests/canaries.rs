@@ -1,5 +1,6 @@
 //! While nodes run different application versions, a range applies each command as the oldest program reads it.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -7,7 +8,7 @@ use std::sync::Arc;
 use quorate_sharded::{Client, Config, Context, Error, Handle, Schema, Server, Shard};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::cluster::ShardedCluster;
 use crate::store::{config, ms};
@@ -150,5 +151,41 @@ async fn old_and_new_leaders_apply_a_command_as_the_oldest_program_reads_it() {
     new.push(upgrade(&mut cluster, 3, old.remove(0)).await);
     for key in 0..KEYS {
         assert_eq!(remote.propose([key], New { buyer: None, ..coupon() }).await, Ok(total + 7));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_call_fails_while_ranges_split_during_a_canary_and_an_upgrade() {
+    let mut cluster = ShardedCluster::new(0, |_| {}).await;
+    let mut old = Vec::new();
+    for node in 1..=3 {
+        old.push(start::<Old>(&mut cluster, node).await);
+    }
+    old[0].client().propose([0], Old { price: 0, buyer: String::new() }).await.unwrap();
+    let canary = upgrade(&mut cluster, 1, old.remove(0)).await;
+    let is_done = Cell::new(false);
+    let load = async {
+        let mut total = 0;
+        while !is_done.get() {
+            total += 10;
+            for key in 0..4 {
+                assert_eq!(canary.client().propose([key], New { coupon: None, ..coupon() }).await, Ok(total));
+            }
+            sleep(ms(300)).await;
+        }
+    };
+    let deploy = async {
+        cluster.until(|status| status.ranges.len() == 4).await;
+        let mut new = Vec::new();
+        for node in 2..=3 {
+            new.push(upgrade(&mut cluster, node, old.remove(0)).await);
+            sleep(ms(1000)).await;
+        }
+        is_done.set(true);
+        new
+    };
+    let ((), new) = tokio::join!(load, deploy);
+    for server in &new {
+        assert_eq!(server.health().map_err(|why| why.to_string()), Ok(()));
     }
 }

@@ -76,6 +76,9 @@ impl Engine {
         if state.managed && membership::may_reconfigure(state, &consensus.transfer) && self.reconfigure() {
             handshake::greet_new_members(&mut self.state, &self.parts.versions, &self.parts.clocks);
         }
+        if !self.parts.proposals.has_accepted() {
+            self.consensus.transfer.drained(self.state.node());
+        }
         self.consensus.transfer.advance(&mut self.state);
     }
 
@@ -154,6 +157,9 @@ impl Engine {
             && parts.proposals.request_transcoding(state, &mut parts.vocabularies);
         if state.is_leader() {
             if may_send && !consensus.transfer.is_active() {
+                parts.proposals.accept_waiting();
+            }
+            if may_send && parts.proposals.has_accepted() && !consensus.transfer.is_drained() {
                 let replication = &mut consensus.replication;
                 parts.proposals.append_waiting(
                     state,

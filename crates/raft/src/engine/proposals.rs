@@ -48,6 +48,8 @@ pub(super) struct Proposals {
     count: usize,
     /// The number of the latest proposal.
     proposed: u64,
+    /// On a leader: the number of the latest proposal that has come before a leadership transfer.
+    accepted: u64,
     /// The number of the latest forward.
     sequence: u64,
 
@@ -317,20 +319,13 @@ impl Proposals {
         number: u64,
         results: Vec<Result<Transcoded, String>>,
     ) {
-        if !self.requests.replied(state, from.node, number) {
-            return;
-        }
+        let Some(calls) = self.requests.replied(state, from.node, number) else { return };
         let max = self.entry_bytes_max(state);
-        let mut results = Vec::from_iter(results.into_iter().map(Some));
+        let mut results = BTreeMap::from_iter(calls.into_iter().zip(results));
         for _ in 0..self.waiting.len() {
             let Some(waiting) = self.next_waiting() else { break };
-            let result = match waiting.stage {
-                Stage::Requested { number: request, position } if request == number => {
-                    results.get_mut(position).and_then(Option::take)
-                }
-                _ => None,
-            };
             let call = waiting.call;
+            let result = if self.requests.holds(&waiting) { results.remove(&call.number) } else { None };
             match result.map(|result| self.requests.accept(state, own, &waiting.command, result)) {
                 None => self.requeue(waiting),
                 Some(Ok(command)) if command.len() > max => {
@@ -372,7 +367,20 @@ impl Proposals {
         self.paused.get_or_insert(state.now + state.config.heartbeat_interval / 4);
     }
 
-    /// Appends as the leader. It fails what a member cannot decode, and what would leave too much uncommitted.
+    /// On a leader that is not transferring its leadership: lets the waiting proposals into the log, even if a transfer begins while
+    /// they are transcoded.
+    #[inline]
+    pub(super) fn accept_waiting(&mut self) {
+        self.accepted = self.proposed;
+    }
+
+    /// Whether a leader has yet to append a proposal that it has accepted.
+    #[inline]
+    pub(super) fn has_accepted(&self) -> bool {
+        self.waiting.front().is_some_and(|next| next.call.number <= self.accepted)
+    }
+
+    /// Appends the accepted proposals as the leader. It fails what a member cannot decode, and what would leave too much uncommitted.
     pub(super) fn append_waiting(
         &mut self,
         state: &mut State,
@@ -383,7 +391,7 @@ impl Proposals {
         debug_assert!(state.is_leader(), "only a leader appends commands");
         let mut entries = Vec::with_capacity(self.waiting.len());
         let proposer = Author::Proposer(state.node(), state.boot);
-        while self.is_next_ready() {
+        while self.has_accepted() && self.is_next_ready() {
             let Some(Waiting { call, command, stage }) = self.next_waiting() else { break };
             let author = stage.transcoder().map_or(proposer, Author::Transcoder);
             if let Some(unfit) = vocabularies.check(state, author, &command) {
@@ -575,6 +583,10 @@ impl Proposals {
         self.paused = None;
         self.draining = false;
         self.requests.reset();
+        // The next leader may run release 0.1.4, which refuses a forward that names a transcoder.
+        for waiting in &mut self.waiting {
+            waiting.stage = Stage::Proposed;
+        }
         let lost = std::mem::take(&mut self.forwarded);
         for forwarded in lost.into_values() {
             self.fail_all(state, forwarded.calls.into_iter().flatten(), ProposeError::LeaderLost);

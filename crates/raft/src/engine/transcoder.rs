@@ -9,7 +9,7 @@
 
 use bytes::Bytes;
 use quorate_core::Schema;
-use quorate_core::schema::Dropped;
+use quorate_core::schema::{Dropped, is_permutation};
 
 use super::applier::caught;
 use super::consensus::State;
@@ -53,8 +53,12 @@ impl Transcoder {
     pub(super) fn check_result(&self, original: &Bytes, result: &Bytes) -> Result<bool, String> {
         let Some(command) = application_command(result) else { return Ok(false) };
         match self.read_as_logged(command) {
-            // The original has a mark, unless its encoding has no room for one.
-            Ok(applied) => Ok(mark_as_newer(with_application_command(result, &applied)) != original),
+            Ok(applied) => {
+                // The original has a mark, unless its encoding has no room for one.
+                let applied = mark_as_newer(with_application_command(result, &applied));
+                // Each decoding gives a `HashMap` another order.
+                Ok(!is_permutation(&applied, original))
+            }
             Err(cause) => {
                 Err(format!("their program turns it into a command that this program cannot read ({cause})"))
             }

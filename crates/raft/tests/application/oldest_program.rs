@@ -1,5 +1,8 @@
 //! While members run different application versions, the cluster applies each command as the oldest program reads it.
 
+mod changes;
+mod deploys;
+
 use std::marker::PhantomData;
 use std::net::Ipv4Addr;
 use std::sync::Arc;

@@ -29,7 +29,7 @@ pub(crate) struct LeaderTransfer {
 struct Attempt {
     target: NodeId,
     began: Time,
-    /// Followers that may still forward proposals.
+    /// Followers that may still forward proposals, and the leader until it has appended its own.
     draining: BTreeSet<NodeId>,
     /// The last index in the latest `TimeoutNow`.
     ordered_at: Option<Index>,
@@ -73,17 +73,18 @@ impl LeaderTransfer {
             return;
         }
         let reachable = leadership.peers().iter().filter(|(_, peer)| peer.is_reachable(state));
-        let draining: BTreeSet<_> = reachable.map(|(node, _)| *node).collect();
+        let mut draining: BTreeSet<_> = reachable.map(|(node, _)| *node).collect();
         for node in &draining {
             state.send_control(*node, Control::Drain);
         }
+        draining.insert(state.node());
         self.attempt = Some(Attempt { target, began: state.now, draining, ordered_at: None });
     }
 
-    /// A follower has no forwarded proposal in flight.
-    pub(crate) fn drained(&mut self, follower: NodeId) {
+    /// A node has no proposal on its way to the log.
+    pub(crate) fn drained(&mut self, node: NodeId) {
         if let Some(attempt) = &mut self.attempt {
-            attempt.draining.remove(&follower);
+            attempt.draining.remove(&node);
         }
     }
 

@@ -18,10 +18,7 @@ use crate::types::error::ProposeError;
 pub(super) enum Stage {
     Proposed,
     /// The same as `Proposed` once that request is no longer in flight.
-    Requested {
-        number: u64,
-        position: usize,
-    },
+    Requested(u64),
     Transcoded(Program),
 }
 
@@ -37,6 +34,8 @@ pub(super) struct Requests {
     oldest: Vec<NodeId>,
     /// In the order of their numbers.
     in_flight: VecDeque<Request>,
+    /// The requests that were given up. Their replies still count, because a slow member is late with each one.
+    overdue: VecDeque<Request>,
     /// The number of the latest request.
     number: u64,
     /// The last reply, or the first request after a time without any.
@@ -46,10 +45,13 @@ pub(super) struct Requests {
     reported_fields: BTreeSet<String>,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 struct Request {
     number: u64,
     bytes: usize,
+    sent: Time,
+    /// The numbers of its proposals.
+    calls: Vec<u64>,
 }
 
 impl Requests {
@@ -67,16 +69,18 @@ impl Requests {
     pub(super) fn reset(&mut self) {
         self.oldest.clear();
         self.in_flight.clear();
+        self.overdue.clear();
         self.timeouts = 0;
     }
 
     /// Gives up on silent members. The next forward shows whether the leader still reaches them.
     pub(super) fn check_deadline(&mut self, state: &State) {
-        // The wait doubles, so that a large command on a slow link gets through.
+        // The wait doubles, so that repeated requests do not fill a slow link.
         let wait = state.config.election_timeout_min.saturating_mul(1 << self.timeouts);
         if !self.in_flight.is_empty() && state.now.since(self.progressed) >= wait {
             self.oldest.clear();
-            self.in_flight.clear();
+            self.overdue.append(&mut self.in_flight);
+            self.overdue.retain(|request| state.now.since(request.sent) < state.config.proposal_timeout);
             self.timeouts = (self.timeouts + 1).min(DOUBLINGS_MAX);
         }
     }
@@ -90,7 +94,7 @@ impl Requests {
         let first_in_flight = self.in_flight.front().map_or(u64::MAX, |request| request.number);
         let is_due = |waiting: &&mut Waiting| match waiting.stage {
             Stage::Proposed => true,
-            Stage::Requested { number, .. } => number < first_in_flight,
+            Stage::Requested(number) => number < first_in_flight,
             Stage::Transcoded(_) => false,
         };
         let mut due = waiting.iter_mut().filter(is_due).peekable();
@@ -98,17 +102,19 @@ impl Requests {
             self.number += 1;
             let mut bytes = 0;
             let mut commands = Vec::new();
+            let mut calls = Vec::new();
             while let Some(next) =
                 due.next_if(|next| bytes == 0 || bytes + cost(next) <= state.config.append_bytes_max)
             {
-                next.stage = Stage::Requested { number: self.number, position: commands.len() };
+                next.stage = Stage::Requested(self.number);
                 bytes += cost(next);
                 commands.push(next.command.clone());
+                calls.push(next.call.number);
             }
             if self.in_flight.is_empty() {
                 self.progressed = state.now;
             }
-            self.in_flight.push_back(Request { number: self.number, bytes });
+            self.in_flight.push_back(Request { number: self.number, bytes, sent: state.now, calls });
             let request = Transcoding::Request { boot: state.boot, number: self.number, version, commands };
             for member in self.receivers(state) {
                 state.send_control(member, Control::Transcoding(request.clone()));
@@ -116,15 +122,19 @@ impl Requests {
         }
     }
 
-    /// Notes a reply, and returns whether it is the first one to its request. The earlier requests are then taken for lost.
-    pub(super) fn replied(&mut self, state: &State, from: NodeId, number: u64) -> bool {
-        if !self.oldest.contains(&from) || !self.in_flight.iter().any(|request| request.number == number) {
-            return false;
+    /// Notes a reply. If it is the first one to its request, returns the numbers of that request's proposals, and takes the earlier
+    /// requests for lost.
+    pub(super) fn replied(&mut self, state: &State, from: NodeId, number: u64) -> Option<Vec<u64>> {
+        if !self.oldest.contains(&from) {
+            return None;
         }
+        let mut requests = self.in_flight.iter_mut().chain(&mut self.overdue);
+        let calls = std::mem::take(&mut requests.find(|request| request.number == number)?.calls);
         self.in_flight.retain(|request| request.number > number);
+        self.overdue.retain(|request| request.number > number);
         self.progressed = state.now;
         self.timeouts = 0;
-        true
+        Some(calls)
     }
 
     /// What replaces the proposal `original`, given an older member's result.

@@ -1,0 +1,224 @@
+//! Changes of a command type that a canary may make.
+
+use std::collections::HashMap;
+
+use quorate_raft::state_machine::Schema;
+use quorate_raft::{ApplyContext, Event, Node, Outcome, ProposeError, SerdeStateMachine};
+use serde::{Deserialize, Serialize};
+
+use super::{drain, upgrade};
+use crate::group::Group;
+
+/// Counts its commands.
+#[derive(Default, Serialize, Deserialize)]
+struct OldShop {
+    count: u64,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct NewShop {
+    count: u64,
+}
+
+const SCHEMA: Schema = Schema::exact().removed(&["Order.fax"]);
+
+impl SerdeStateMachine for OldShop {
+    type Command = old::Command;
+    type Response = u64;
+    const SCHEMA: Schema = SCHEMA;
+
+    fn apply(&mut self, _: old::Command, _: &ApplyContext) -> u64 {
+        self.count += 1;
+        self.count
+    }
+}
+
+impl SerdeStateMachine for NewShop {
+    type Command = new::Command;
+    type Response = u64;
+    const APPLICATION_VERSION: u32 = 1;
+    const SCHEMA: Schema = SCHEMA;
+
+    fn apply(&mut self, _: new::Command, _: &ApplyContext) -> u64 {
+        self.count += 1;
+        self.count
+    }
+}
+
+mod old {
+    use std::collections::HashMap;
+
+    use serde::{Deserialize, Serialize};
+
+    #[derive(Serialize, Deserialize)]
+    pub(super) enum Command {
+        Stock(HashMap<String, Item>),
+        Order(Order),
+        #[serde(alias = "Close")]
+        Shut {
+            #[serde(alias = "why")]
+            reason: String,
+        },
+        Register(Register),
+        Limit(u32),
+        Flat {
+            #[serde(flatten)]
+            item: Item,
+        },
+        Either(Either),
+        Orders(Vec<Order>),
+    }
+
+    #[derive(Serialize, Deserialize)]
+    pub(super) struct Item {
+        count: u64,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        note: Option<String>,
+    }
+
+    #[derive(Serialize, Deserialize)]
+    pub(super) struct Order {
+        #[serde(default = "no_fax")]
+        fax: String,
+    }
+
+    fn no_fax() -> String {
+        "-".repeat(1000)
+    }
+
+    #[derive(Serialize, Deserialize)]
+    pub(super) struct Register(String);
+
+    #[derive(Serialize, Deserialize)]
+    #[serde(untagged)]
+    pub(super) enum Either {
+        Item(Item),
+        Name(String),
+    }
+}
+
+mod new {
+    use std::collections::HashMap;
+
+    use serde::{Deserialize, Serialize};
+
+    #[derive(Serialize, Deserialize)]
+    pub(super) enum Command {
+        Stock(HashMap<String, Item>),
+        Order(Order),
+        #[serde(alias = "Shut")]
+        Close {
+            #[serde(alias = "reason")]
+            why: String,
+        },
+        Register(Register),
+        Limit(Option<u64>),
+        Flat {
+            #[serde(flatten)]
+            item: Item,
+        },
+        Either(Either),
+        Orders(Vec<Order>),
+    }
+
+    #[derive(Default, Serialize, Deserialize)]
+    pub(super) struct Item {
+        pub(super) count: u64,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub(super) note: Option<String>,
+        pub(super) shelf: Option<u64>,
+    }
+
+    #[derive(Clone, Default, Serialize, Deserialize)]
+    pub(super) struct Order {
+        email: Option<String>,
+    }
+
+    #[derive(Default, Serialize, Deserialize)]
+    pub(super) struct Register {
+        #[serde(rename = "(newtype)")]
+        value: String,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        writes: Option<u64>,
+    }
+
+    #[derive(Serialize, Deserialize)]
+    #[serde(untagged)]
+    pub(super) enum Either {
+        Item(Item),
+        Name(String),
+    }
+}
+
+async fn with_canary() -> (Group<OldShop>, Node<NewShop>) {
+    let mut group = Group::new(|_| {}, |_| OldShop::default()).await;
+    let canary = upgrade::<NewShop>(&mut group, 3).await;
+    (group, canary)
+}
+
+async fn assert_passes(command: new::Command) {
+    let (mut group, canary) = with_canary().await;
+    assert_eq!(canary.propose(command).await, Ok(1));
+    assert_eq!(group[2].read(|shop| shop.count).await, Ok(1));
+    canary.shutdown().await;
+    group.start(3, OldShop::default()).await.unwrap();
+    assert_eq!(group[3].read(|shop| shop.count).await, Ok(1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_declared_removal_passes_beside_an_added_field() {
+    assert_passes(new::Command::Order(new::Order::default())).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rename_passes_if_both_programs_have_an_alias() {
+    assert_passes(new::Command::Close { why: "late".to_owned() }).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_newtype_that_has_become_a_struct_passes() {
+    assert_passes(new::Command::Register(new::Register::default())).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_widened_number_in_an_option_passes() {
+    assert_passes(new::Command::Limit(Some(7))).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_field_that_is_added_inside_flatten_passes() {
+    assert_passes(new::Command::Flat { item: new::Item { shelf: Some(1), ..Default::default() } }).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_field_that_is_added_inside_untagged_passes() {
+    assert_passes(new::Command::Either(new::Either::Item(new::Item::default()))).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_order_of_a_hash_map_causes_no_warning() {
+    let stock = |shelf| {
+        let item = |count: u64| new::Item { count, note: (count % 2 == 0).then(|| count.to_string()), shelf };
+        new::Command::Stock(HashMap::from_iter((0..20).map(|count| (count.to_string(), item(count)))))
+    };
+    let (_group, canary) = with_canary().await;
+    let mut events = canary.events();
+    let mut has_warned =
+        || drain(&mut events).iter().any(|event| matches!(event, Event::FieldsIgnored { .. }));
+    assert_eq!(canary.propose(stock(None)).await, Ok(1));
+    assert!(!has_warned());
+    assert_eq!(canary.propose(stock(Some(1))).await, Ok(2));
+    assert!(has_warned());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_command_that_outgrows_a_log_entry_fails_alone() {
+    let (_group, canary) = with_canary().await;
+    let orders = |count| new::Command::Orders(vec![new::Order::default(); count]);
+    let mut results = canary.propose_batch([orders(1), orders(300), orders(2)]).await;
+    let error = results.remove(1).unwrap_err();
+    assert!(matches!(error, ProposeError::Incompatible { .. }), "{error}");
+    assert!(error.to_string().contains("too large"), "{error}");
+    assert_eq!(error.outcome(), Outcome::NotDone);
+    assert_eq!(results, [Ok(1), Ok(2)]);
+}
