@@ -22,6 +22,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     cluster.ready().await?;
 
     // An application's own series, with the version that `cargo add metrics` gives.
+    quorate::telemetry::forward_from_metrics_0_25()?;
     metrics_025::describe_counter!("app_writes_total", "Writes of the test's load.");
     tokio::spawn(async move {
         loop {

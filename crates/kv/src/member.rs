@@ -17,6 +17,7 @@ use quorate_raft::{Config, Handle, Node};
 use quorate_transport::Transport;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
+use tracing::Instrument;
 
 use self::maintenance::Maintenance;
 use crate::client::kv::Services;
@@ -124,17 +125,19 @@ impl Member {
         // Moves the replicated clock when a lease is due to expire.
         tasks.spawn(clock::run(node.clone(), signals.next_expiry));
         let when_full = Arc::clone(&maintenance);
-        tasks.spawn(async move { when_full.admit_jobs_when_full(signals.refusals).await });
+        tasks.spawn(
+            async move { when_full.admit_jobs_when_full(signals.refusals).await }.instrument(node.log_span()),
+        );
         if let Some(age) = options.history_age {
             let maintenance = Arc::clone(&maintenance);
-            tasks.spawn(async move { maintenance.expire_history(age).await });
+            tasks.spawn(async move { maintenance.expire_history(age).await }.instrument(node.log_span()));
         }
         if let Some(bytes) = options.history_bytes_max {
             let maintenance = Arc::clone(&maintenance);
-            tasks.spawn(async move { maintenance.limit_history(bytes).await });
+            tasks.spawn(async move { maintenance.limit_history(bytes).await }.instrument(node.log_span()));
         }
         // The `Kv` and its clones keep the server and the tasks running. Dropping the last one stops them.
-        let services = Arc::new(Services { server, _tasks: tasks });
+        let services = Arc::new(Services { server, node: node.clone(), _tasks: tasks });
         let kv = Kv::new(Client::local(node), Some(Arc::clone(&services)));
         Ok(Self { kv, node: node.clone(), maintenance, services })
     }

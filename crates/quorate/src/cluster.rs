@@ -54,6 +54,7 @@ mod signals;
 mod supervisor;
 #[cfg(feature = "cluster-testing")]
 mod testing;
+mod volume;
 mod wall_clock;
 
 pub use quorate_driver::handle::{Handle, Replicated};

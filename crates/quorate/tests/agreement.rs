@@ -201,9 +201,11 @@ async fn a_voter_that_keeps_crashing_loses_its_vote_to_a_spare() {
 async fn a_service_that_is_not_in_adding_names_that_setting_and_not_the_seed() {
     let deployment = Deployment::new();
     let nodes = deployment.processes().await;
-    nodes[0].cluster.raft("b", Counter::<true>::default()).await.unwrap();
+    deployment.terminate(&nodes[0]).await;
+    let upgraded = deployment.spawn(0, 3).await;
+    upgraded.cluster.raft("b", Counter::<true>::default()).await.unwrap();
     sleep(MINUTE).await;
-    let problem = nodes[0].cluster.health().unwrap_err().to_string();
+    let problem = upgraded.cluster.health().unwrap_err().to_string();
     assert!(problem.contains("`adding`") && !problem.contains("seed"), "{problem}");
 }
 

@@ -9,6 +9,8 @@ mod hazards;
 mod jobs;
 mod leaderless;
 mod leaderless_client;
+mod logs;
+mod mirrors;
 mod networks;
 mod operations;
 mod procedures;

@@ -25,7 +25,7 @@ fn reason(nodes: &Counters, number: usize) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_survivor_names_the_silent_voters_and_advises_a_recovery_only_beside_empty_nodes() {
+async fn a_survivor_names_the_silent_voters_and_advises_a_recovery_only_once_they_are_replaced() {
     let mut nodes = counters().await;
     let lost = [1, 2].map(|number| nodes.node(number).node_id());
     nodes.crash(1).await;
@@ -42,10 +42,9 @@ async fn a_survivor_names_the_silent_voters_and_advises_a_recovery_only_beside_e
     nodes.replace_disk(2).await.unwrap();
     for _ in 0..3 {
         sleep(SETTLING).await;
-        for number in 0..3 {
-            let reason = reason(&nodes, number);
-            assert!(reason.contains("`quorate-admin recover`") && !reason.contains("secret"), "{reason}");
-        }
+        let reason = reason(&nodes, 0);
+        assert!(reason.contains("`quorate-admin recover`") && !reason.contains("secret"), "{reason}");
+        assert_empty_nodes_refer_to_the_survivor(&nodes);
     }
 }
 
@@ -58,9 +57,112 @@ async fn new_disks_under_the_old_ids_lead_to_the_recovery_too() {
     nodes.replace_disk_keeping_id(2).await.unwrap();
     sleep(SETTLING).await;
     assert!(reason(&nodes, 0).contains("have lost their storage"), "{}", reason(&nodes, 0));
-    for number in 0..3 {
-        assert!(reason(&nodes, number).contains("`quorate-admin recover`"), "{}", reason(&nodes, number));
+    assert!(reason(&nodes, 0).contains("`quorate-admin recover`"), "{}", reason(&nodes, 0));
+    assert_empty_nodes_refer_to_the_survivor(&nodes);
+}
+
+/// An empty node does not know the voters, so it cannot know whether they are lost.
+#[track_caller]
+fn assert_empty_nodes_refer_to_the_survivor(nodes: &Counters) {
+    let reference = format!("the health of node {} names the cause", nodes.node(0).node_id());
+    for number in [1, 2] {
+        assert!(reason(nodes, number).contains(&reference), "{}", reason(nodes, number));
     }
+}
+
+#[track_caller]
+fn assert_advises_no_recovery(node: &Cluster) {
+    if let Err(reason) = node.health() {
+        let reason = reason.to_string();
+        assert!(!reason.contains("recover") && !reason.contains("restore"), "{reason}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn nodes_that_are_added_while_two_voters_reboot_lead_to_no_recovery() {
+    let mut nodes = counters().await;
+    nodes.crash(1).await;
+    nodes.crash(2).await;
+    sleep(SETTLING).await;
+    let added = [nodes.add_node().await.unwrap(), nodes.add_node().await.unwrap()];
+    sleep(SETTLING).await;
+    assert_advises_no_recovery(nodes.node(0));
+    for number in added {
+        assert_advises_no_recovery(nodes.node(number));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_lost_disk_beside_a_stopped_voter_leads_to_no_recovery() {
+    let mut nodes = counters().await;
+    nodes.crash(1).await;
+    nodes.crash(2).await;
+    sleep(SETTLING).await;
+    nodes.replace_disk(2).await.unwrap();
+    sleep(SETTLING).await;
+    assert_advises_no_recovery(nodes.node(0));
+    assert_advises_no_recovery(nodes.node(2));
+    nodes.restart(1).await.unwrap();
+    nodes.ready().await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_minority_of_a_partition_advises_no_recovery_of_a_working_cluster() {
+    let deployment = Deployment::new();
+    let mut nodes = Vec::new();
+    let mut services = Vec::new();
+    for number in 0..3 {
+        nodes.push(deployment.start(deployment.config(number)).await);
+        services.push(nodes[number].raft("counter", Counter::<true>::default()).await.unwrap());
+    }
+    sleep(SETTLING).await;
+    deployment.network.set_seed("memory:seed", (0..4).map(|number| format!("memory:host-{number}")));
+    nodes.push(deployment.start(deployment.config(3)).await);
+    for minority in [0, 3] {
+        for majority in [1, 2] {
+            deployment.network.cut(nodes[minority].node_id(), nodes[majority].node_id());
+        }
+    }
+    sleep(SETTLING).await;
+    nodes[3].raft("counter", Counter::<true>::default()).await.unwrap();
+    sleep(SETTLING).await;
+    services[1].propose(1).await.unwrap();
+    assert!(nodes[0].health().is_err());
+    assert_advises_no_recovery(&nodes[3]);
+    assert_advises_no_recovery(&nodes[0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_restart_of_all_nodes_with_one_new_disk_leads_to_no_recovery() {
+    let mut nodes = counters().await;
+    for number in 0..3 {
+        nodes.crash(number).await;
+    }
+    nodes.replace_disk_keeping_id(0).await.unwrap();
+    for started in 1..3 {
+        nodes.restart(started).await.unwrap();
+        for _ in 0..100 {
+            sleep(SETTLING / 100).await;
+            for number in 0..=started {
+                assert_advises_no_recovery(nodes.node(number));
+            }
+        }
+    }
+    nodes.ready().await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_of_a_node_that_is_starting_its_service_is_not_advised_to_check_the_name() {
+    let mut nodes = counters().await;
+    for number in 0..3 {
+        nodes.stop(number).await;
+    }
+    for number in 0..3 {
+        let start_other = async |node: &Cluster| node.raft("other", Counter::<true>::default()).await;
+        nodes.restart_with(number, start_other).await.unwrap();
+    }
+    let error = nodes.client().raft::<Counter>("counter").unwrap().propose(1).await.unwrap_err();
+    assert!(error.is_transient() && !error.to_string().contains("check the name"), "{error}");
 }
 
 /// Panics at each command, unless it is the node that survives.
@@ -103,6 +205,23 @@ async fn a_survivor_reports_that_its_peers_have_stopped_at_a_panic() {
     let reason = nodes[0].health().unwrap_err().to_string();
     assert_eq!(reason.matches("has stopped, because its state machine failed").count(), 2, "{reason}");
     assert!(!reason.contains("secret") && !reason.contains("private data"), "{reason}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_reports_that_its_leader_has_stopped_at_a_panic() {
+    let deployment = Deployment::new();
+    let mut nodes = Vec::new();
+    let mut services = Vec::new();
+    for number in 0..3 {
+        nodes.push(deployment.start(deployment.config(number)).await);
+        services.push(nodes[number].raft("fragile", Fragile { survives: number == 0 }).await.unwrap());
+    }
+    sleep(6 * SETTLING).await;
+    services[1].transfer_leadership(nodes[1].node_id()).await.unwrap();
+    services[1].propose(()).await.unwrap_err();
+    sleep(SETTLING).await;
+    let reason = nodes[0].health().unwrap_err().to_string();
+    assert_eq!(reason.matches("has stopped, because its state machine failed").count(), 2, "{reason}");
 }
 
 #[tokio::test(start_paused = true)]

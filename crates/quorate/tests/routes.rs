@@ -46,6 +46,8 @@ async fn the_routes_follow_the_services_beside_idle_connections() {
     assert!(status == 503 && refusal.contains("not safe to stop: kv: "), "{refusal}");
 
     quorate::metrics::counter!("own_older_total", "kind" => "a").increment(2);
+    assert!(ask(&cluster, "GET /metrics").await.1.contains("forward_from_metrics_0_25"));
+    quorate::telemetry::forward_from_metrics_0_25().unwrap();
     metrics_025::describe_gauge!("own_newer", "Its help.");
     metrics_025::gauge!("own_newer", "kind" => "b").set(3);
     kv.put("key", "value").await.unwrap();

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use metrics_025::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
 use quorate::cluster::{Cluster, Handle};
 
-use crate::fixture::{alone, soon};
+use crate::fixture::{Deployment, alone, soon};
 
 #[test]
 fn each_documented_metric_has_a_help_text_of_its_type() {
@@ -99,6 +99,15 @@ async fn a_programs_recorder_for_0_25_gets_the_series_and_their_help() {
     assert!(quorate::telemetry::forward_to_metrics_0_25().is_err());
 }
 
+#[test]
+fn forwarding_in_both_directions_is_refused() {
+    if !is_alone("telemetry::forwarding_in_both_directions_is_refused") {
+        return;
+    }
+    quorate::telemetry::forward_from_metrics_0_25().unwrap();
+    assert!(quorate::telemetry::forward_to_metrics_0_25().is_err());
+}
+
 #[tokio::test]
 async fn a_programs_recorder_for_0_24_gets_the_series_and_their_help() {
     if !is_alone("telemetry::a_programs_recorder_for_0_24_gets_the_series_and_their_help") {
@@ -113,6 +122,36 @@ async fn a_programs_recorder_for_0_24_gets_the_series_and_their_help() {
     );
     // The node has left the other version's recorder to the program too.
     assert!(metrics_025::set_global_recorder(Newer::default()).is_ok());
+}
+
+#[tokio::test]
+async fn a_program_installs_its_recorder_for_0_25_after_the_start() {
+    if !is_alone("telemetry::a_program_installs_its_recorder_for_0_25_after_the_start") {
+        return;
+    }
+    write_once().await;
+    assert!(metrics_025::set_global_recorder(Newer::default()).is_ok());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_recorder_that_is_installed_between_the_node_and_its_services_gets_all_series() {
+    if !is_alone("telemetry::a_recorder_that_is_installed_between_the_node_and_its_services_gets_all_series")
+    {
+        return;
+    }
+    let deployment = Deployment::new();
+    let mut config = deployment.config(0);
+    config.size = 1;
+    deployment.network.set_seed("memory:seed", ["memory:host-0"]);
+    let cluster = deployment.start(config).await;
+    let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().install_recorder().unwrap();
+    let kv = cluster.kv("kv").await.unwrap();
+    tokio::time::sleep(std::time::Duration::from_secs(30)).await;
+    kv.put("key", "value").await.unwrap();
+    let text = recorder.render();
+    assert!(text.contains(&format!("\n{PROPOSALS}{{")), "{text}");
+    assert!(text.contains(&format!("# HELP {PROPOSALS} ")), "{text}");
+    assert_eq!(text.contains("\nquorate_cluster_disk_size_bytes{"), cfg!(unix), "{text}");
 }
 
 const PROPOSALS: &str = "quorate_raft_proposals_total";

@@ -43,6 +43,7 @@ use quorate_transport::{NodeIdentity, Transport};
 use quorate_wal::Disk;
 use tokio::sync::{Notify, RwLock, watch};
 use tokio::time::{Instant, timeout};
+use tracing::Instrument;
 
 use self::downloads::Downloads;
 use self::launcher::Launcher;
@@ -232,7 +233,7 @@ fn start(
         let metadata =
             launcher.prepare(raft, METADATA_REPLICA).start(machine).await.inspect_err(|error| {
                 if matches!(error, error::StartError::Misconfigured(Misconfiguration::Fenced)) {
-                    tracing::error!("{FENCED}");
+                    config.raft.log_span().in_scope(|| tracing::error!("{FENCED}"));
                 }
             })?;
         let limits =
@@ -284,7 +285,7 @@ fn start(
             let result = tokio::select! {
                 biased;
                 () = shutdown.requested() => Ok(()),
-                Err(error) = shared.run(launcher) => Err(Failure::Other(error)),
+                Err(error) = shared.run(launcher).instrument(shared.config.raft.log_span()) => Err(Failure::Other(error)),
             };
             let replicas = std::mem::take(&mut *lock(&shared.replicas));
             let (_, stop) = tokio::join!(

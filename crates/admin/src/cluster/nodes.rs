@@ -9,7 +9,7 @@ use quorate_raft::client::ClientError;
 use quorate_raft::client::operator::{self, Description, Request, ServiceDescription, StopVerdict};
 use quorate_raft::handle::UnsafeToStop;
 use quorate_raft::{NodeId, Seed};
-use quorate_transport::{CallError, Message, StatusCode, Transport};
+use quorate_transport::{AddressError, CallError, Message, Refusal, StatusCode, Transport};
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -45,8 +45,32 @@ enum Answer {
     OtherServer(NodeId),
 }
 
+/// Why an address has given no answer.
+struct Miss {
+    reason: String,
+    /// Whether it has refused this program's credential or cluster name, which no retry changes.
+    is_refusal: bool,
+}
+
+impl Miss {
+    fn passing(reason: impl Into<String>) -> Self {
+        Self { reason: reason.into(), is_refusal: false }
+    }
+}
+
+impl From<AddressError> for Miss {
+    fn from(error: AddressError) -> Self {
+        use Refusal::{NotQuorate, Untrusted, WrongCluster};
+        let is_refusal = matches!(
+            error,
+            AddressError::Refused { refusal: NotQuorate | Untrusted(_) | WrongCluster { .. }, .. }
+        );
+        Self { reason: error.to_string(), is_refusal }
+    }
+}
+
 impl<'a> Nodes<'a> {
-    /// Asks the seed's addresses until one answers, for at most `limit`.
+    /// Asks the seed's addresses until one answers, for at most `limit`. It gives up at once if most of them refuse this program.
     pub(super) async fn find(connection: &'a Connection, limit: Duration) -> Result<Self, ClientError> {
         with_progress(Self::find_quietly(connection, limit), async || "looking for a server".to_owned()).await
     }
@@ -62,10 +86,13 @@ impl<'a> Nodes<'a> {
             if nodes.is_cluster() || !nodes.other_servers.is_empty() {
                 return Ok(nodes);
             }
+            let reasons = misses.iter().map(|(address, miss)| format!("{address}: {}", miss.reason));
+            let reasons = Vec::from_iter(reasons).join("; ");
+            if is_refused(&misses) {
+                return Err(ClientError::Refused(reasons));
+            }
             if Instant::now() + SEARCH_PAUSE >= deadline {
-                let reasons =
-                    Vec::from_iter(misses.iter().map(|(address, miss)| format!("{address}: {miss}")));
-                return Err(ClientError::Unavailable(reasons.join("; ")));
+                return Err(ClientError::Unavailable(reasons));
             }
             sleep(SEARCH_PAUSE).await;
         }
@@ -75,11 +102,11 @@ impl<'a> Nodes<'a> {
     async fn ask_all(
         connection: &'a Connection,
         mut deadline: Instant,
-        misses: &mut BTreeMap<String, String>,
+        misses: &mut BTreeMap<String, Miss>,
     ) -> Self {
         let mut attempts = FuturesUnordered::new();
         for address in resolve(connection, deadline, misses).await {
-            misses.entry(address.clone()).or_insert_with(|| SILENT.to_owned());
+            misses.entry(address.clone()).or_insert_with(|| Miss::passing(SILENT));
             attempts.push(async move { (ask(connection, &address).await, address) });
         }
         let mut nodes = Self { connection, answering: Vec::new(), other_servers: Vec::new() };
@@ -89,7 +116,9 @@ impl<'a> Nodes<'a> {
                 Ok(Answer::OtherServer(id)) => nodes.other_servers.push(id),
                 Err(miss) => {
                     misses.insert(address, miss);
-                    continue;
+                    if !is_refused(misses) {
+                        continue;
+                    }
                 }
             }
             // A host that is down must not delay each command by the whole timeout.
@@ -205,7 +234,7 @@ pub(super) fn deadline_after(wait: Duration) -> Instant {
 async fn resolve(
     connection: &Connection,
     deadline: Instant,
-    misses: &mut BTreeMap<String, String>,
+    misses: &mut BTreeMap<String, Miss>,
 ) -> BTreeSet<String> {
     let names = Seed::new(&connection.seed, 1).addresses;
     let lookups = names.iter().map(|name| timeout_at(deadline, connection.transport.resolve_seed(name)));
@@ -213,22 +242,29 @@ async fn resolve(
     for (name, resolved) in names.iter().zip(join_all(lookups).await) {
         match resolved {
             Ok(Ok(resolved)) => addresses.extend(resolved),
-            Ok(Err(error)) => drop(misses.insert(name.clone(), error.to_string())),
-            Err(_) => drop(misses.insert(name.clone(), SILENT.to_owned())),
+            Ok(Err(error)) => drop(misses.insert(name.clone(), Miss::passing(error.to_string()))),
+            Err(_) => drop(misses.insert(name.clone(), Miss::passing(SILENT))),
         }
     }
     addresses
 }
 
-async fn ask(connection: &Connection, address: &str) -> Result<Answer, String> {
-    let id = connection.transport.dial(address).await.map_err(|error| error.to_string())?;
+/// A few refusals may come from addresses that another deployment has taken over during an outage.
+fn is_refused(misses: &BTreeMap<String, Miss>) -> bool {
+    2 * misses.values().filter(|miss| miss.is_refusal).count() > misses.len()
+}
+
+async fn ask(connection: &Connection, address: &str) -> Result<Answer, Miss> {
+    let id = connection.transport.dial(address).await?;
     match call::<Description>(connection, id, &Request::Describe, connection.timeout).await {
-        Ok(Description { services }) if services.is_empty() => Err("it has started no service".to_owned()),
+        Ok(Description { services }) if services.is_empty() => {
+            Err(Miss::passing("it has started no service"))
+        }
         Ok(Description { services }) => Ok(Answer::Node(Node { id, address: address.to_owned(), services })),
         Err(CallError::Remote(status)) if status.code() == StatusCode::Unsupported => {
             Ok(Answer::OtherServer(id))
         }
-        Err(error) => Err(error.to_string()),
+        Err(error) => Err(Miss::passing(error.to_string())),
     }
 }
 

@@ -57,10 +57,16 @@ pub(crate) async fn wait(arguments: &Arguments, wanted: &WaitArguments) -> Resul
     let obstacle = RefCell::new(Step::from("no node has answered yet".to_owned()));
     let attempts = async {
         loop {
-            match View::fetch(&connection, connection.timeout.min(ATTEMPT_MAX)).await {
+            let attempt = connection.timeout.min(ATTEMPT_MAX);
+            let view = match Nodes::find_quietly(&connection, attempt).await {
+                Ok(nodes) => View::of(&nodes, attempt).await,
+                Err(error) if error.is_transient() => Err(error),
+                Err(refusal) => return Err(refusal),
+            };
+            match view {
                 Ok(view) => match view.obstacle(wanted) {
                     Some(step) => obstacle.replace(step),
-                    None => return view,
+                    None => return Ok(view),
                 },
                 Err(error) => obstacle.replace(error.to_string().into()),
             };
@@ -69,7 +75,8 @@ pub(crate) async fn wait(arguments: &Arguments, wanted: &WaitArguments) -> Resul
     };
     match with_progress(timeout_at(deadline_after(limit), attempts), async || obstacle.borrow().clone()).await
     {
-        Ok(View { status, json }) => {
+        Ok(Err(refusal)) => Err(refusal.into()),
+        Ok(Ok(View { status, json })) => {
             let text = format!("the cluster is healthy, and {}\n", text::tolerance(status.fault_tolerance));
             Ok(Report { text, json, status: 0 })
         }
@@ -86,9 +93,13 @@ impl View {
             .await
     }
 
-    /// A node that is cut off knows little. So if the first node misses one that answers here, the widest view counts.
     pub(super) async fn fetch(connection: &Connection, limit: Duration) -> Result<Self, ClientError> {
-        let nodes = Nodes::find_quietly(connection, limit).await?;
+        Self::of(&Nodes::find_quietly(connection, limit).await?, limit).await
+    }
+
+    /// A node that is cut off knows little. So if the first node misses one that answers here, the widest view counts.
+    async fn of(nodes: &Nodes<'_>, limit: Duration) -> Result<Self, ClientError> {
+        let connection = nodes.connection;
         if !nodes.is_cluster() {
             let ids = Vec::from_iter(nodes.other_servers.iter().map(NodeId::to_string)).join(", ");
             return Err(ClientError::Refused(format!(

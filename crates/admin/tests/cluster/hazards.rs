@@ -128,3 +128,19 @@ async fn the_clients_secret_administers_no_kind_of_service() {
     }
     assert!(deployment.done("members --service users").await.to_string().contains(&id));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_command_without_the_secret_fails_at_once() {
+    let deployment = Deployment::new(1);
+    let _node = Cluster::start(deployment.config(0)).await.unwrap();
+    for command in ["status", "health", "members --service kv", "members --group 7", "wait", "remove-node 5"]
+    {
+        let line = format!("{command} --name test --seed {} --timeout 1h", deployment.addresses[0]);
+        let run = timeout(PATIENCE, crate::run(deployment.directory.path(), &line));
+        let (status, _, errors) = run.await.expect(command);
+        assert!(
+            status != 0 && errors.contains("secret") && !errors.contains("safe to retry"),
+            "{command}: {errors}"
+        );
+    }
+}

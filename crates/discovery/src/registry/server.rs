@@ -14,6 +14,7 @@ use quorate_raft::{Config, Node, StartError, StateMachine, StopReason, Storage};
 use quorate_transport::{Body, Incoming, RegisterError, Status, StatusCode, Transport};
 use tokio::sync::watch;
 use tokio::time::timeout;
+use tracing::Instrument;
 
 use super::client::{Client, call};
 use super::message::{Command, Request, Response};
@@ -109,7 +110,7 @@ impl Server {
             };
             let work = async {
                 tokio::join!(
-                    expiry::run(raft.clone(), table),
+                    expiry::run(raft.clone(), table).instrument(raft.log_span()),
                     report_raft(&raft, &publisher),
                     follow_transport
                 );

@@ -51,7 +51,7 @@ pub struct Kv {
     /// The leases of the dropped locks whose release has not ended.
     pub(crate) releases: tokio::sync::watch::Sender<BTreeSet<LeaseId>>,
     /// A member's handles keep all of it running.
-    _services: Option<Arc<Services>>,
+    pub(super) services: Option<Arc<Services>>,
 }
 
 impl Kv {
@@ -87,7 +87,7 @@ impl Kv {
             gets,
             puts,
             releases: tokio::sync::watch::Sender::default(),
-            _services: services,
+            services,
         }
     }
 
@@ -560,5 +560,6 @@ async fn retry_past_damage<T, F: Future<Output = Result<T, Error>>>(
 #[derive(Debug)]
 pub(crate) struct Services {
     pub(crate) server: Server,
+    pub(crate) node: quorate_raft::Node<Store>,
     pub(crate) _tasks: JoinSet<()>,
 }

@@ -4,7 +4,7 @@ mod follower;
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, PoisonError, RwLock, Weak};
 
 use bytes::Bytes;
 use quorate_driver::handle::{Events, Handle, Observer, Publisher, Stop, Task, Unhealthy, Watch};
@@ -12,6 +12,7 @@ use quorate_driver::simulation::in_order;
 use quorate_raft::client::{ClientError, Consistency};
 
 use self::follower::Follower;
+use super::kv::Services;
 use crate::{Change, Entry, Error, Keys, Kv, Revision};
 
 /// A local copy of some keys, from [`Kv::mirror`]. A read sends no message.
@@ -28,6 +29,8 @@ pub struct Mirror {
     entries: Arc<RwLock<Entries>>,
     observer: Observer<MirrorStatus, MirrorEvent>,
     task: Arc<Task>,
+    /// The member that is followed, if it runs in this process. Only the task keeps it running.
+    member: Weak<Services>,
     /// The number of updates when [`changed`](Self::changed) last returned on this clone.
     seen_updates: u64,
 }
@@ -90,11 +93,13 @@ impl Mirror {
         let entries = Arc::default();
         // A weaker read could report a starting member's empty state as loaded.
         let kv = kv.with_consistency(Consistency::Linearizable);
+        let member = kv.services.as_ref().map(Arc::downgrade).unwrap_or_default();
         let follower = Follower::new(kv, keys, Arc::clone(&entries), publisher);
         Self {
             entries,
             observer,
             task: Arc::new(Task::spawn(|shutdown| follower.run(shutdown))),
+            member,
             seen_updates: 0,
         }
     }
@@ -188,19 +193,21 @@ impl Handle for Mirror {
         self.observer.events()
     }
 
-    /// Succeeds once the keys are loaded, unless the latest attempt to follow them has failed. A member's own mirror does not
-    /// notice that the member is cut off, so check the member's health too.
+    /// Succeeds once the keys are loaded, unless the latest attempt to follow them has failed. A member's own mirror also
+    /// needs that member to be healthy.
     fn health(&self) -> Result<(), Unhealthy> {
         self.task.health()?;
         match self.observer.status() {
-            MirrorStatus { revision: Some(_), error: None, .. } => Ok(()),
+            MirrorStatus { revision: Some(_), error: None, .. } => match self.member.upgrade() {
+                // The watch of a member that is cut off is only quiet.
+                Some(member) => member.node.health().map_err(may_be_stale),
+                None => Ok(()),
+            },
             MirrorStatus { revision: None, error: None, .. } => Err(Unhealthy::new(NOT_LOADED)),
             MirrorStatus { revision: None, error: Some(error), .. } => {
                 Err(Unhealthy::new(format!("{NOT_LOADED}: {error}")))
             }
-            MirrorStatus { error: Some(error), .. } => {
-                Err(Unhealthy::new(format!("the mirror may be stale: {error}")))
-            }
+            MirrorStatus { error: Some(error), .. } => Err(may_be_stale(error)),
         }
     }
 
@@ -217,6 +224,10 @@ impl fmt::Debug for Mirror {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Mirror").field(&self.observer.status()).finish()
     }
+}
+
+fn may_be_stale(cause: impl fmt::Display) -> Unhealthy {
+    Unhealthy::new(format!("the mirror may be stale: {cause}"))
 }
 
 const NOT_LOADED: &str = "the mirror has not loaded its keys yet";

@@ -33,6 +33,9 @@ impl Cluster {
         layout: Layout,
         is_stored: bool,
     ) -> Result<Admitted<'a>, Error> {
+        // The program may have installed its recorder since the node's start.
+        #[cfg(feature = "metrics")]
+        crate::telemetry::describe();
         let directory = &resources.directory;
         let markers =
             directory.markers().map_err(|error| Error::start(format!("the service `{name}`"), error))?;

@@ -9,19 +9,19 @@ use tokio::time::sleep;
 
 use super::lifecycle::{Lifecycle, Urgency};
 use super::node::blocking;
+use super::volume::Volume;
 
 /// The task ends when the node stops.
 pub(super) fn spawn(node: NodeId, directory: PathBuf, lifecycle: Lifecycle) {
     let labels = [("node", node.to_string())];
-    let size = gauge!("quorate_cluster_disk_size_bytes", &labels);
-    let available = gauge!("quorate_cluster_disk_available_bytes", &labels);
     let update = async move {
         loop {
             let directory = directory.clone();
             // The last values stay while the volume cannot be read. The log's own check reports that failure.
-            if let Ok(Ok(volume)) = blocking(move || rustix::fs::statvfs(directory)).await {
-                available.set(volume.f_bavail.saturating_mul(volume.f_frsize) as f64);
-                size.set(volume.f_blocks.saturating_mul(volume.f_frsize) as f64);
+            if let Ok(Some(volume)) = blocking(move || Volume::of(&directory)).await {
+                // They are looked up each time, because the program may install its recorder after the node's start.
+                gauge!("quorate_cluster_disk_available_bytes", &labels).set(volume.available_bytes as f64);
+                gauge!("quorate_cluster_disk_size_bytes", &labels).set(volume.size_bytes as f64);
             }
             sleep(UPDATE_INTERVAL).await;
         }

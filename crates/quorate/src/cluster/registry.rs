@@ -70,9 +70,7 @@ impl State {
         }
         // On a first start or a new disk, all services are new to the node, and none of them has been added by an upgrade.
         let is_on_used_node = self.entries.values().any(|other| other.admission.is_stored);
-        let is_only_here = entry.service.as_ref().is_some_and(|service| service.is_missing_on_a_peer())
-            && self.entries.values().any(Entry::has_data);
-        let is_unannounced = entry.is_required() && (is_on_used_node || is_only_here);
+        let is_unannounced = entry.is_required() && is_on_used_node;
         match entry.admission.bootstrap_ban {
             Some(reason) => format!("{problem} ({reason})"),
             None if entry.admission.awaits_restore => format!("{problem} ({AWAITS_RESTORE})"),

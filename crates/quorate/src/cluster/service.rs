@@ -29,11 +29,6 @@ pub(super) trait Service: Send + Sync {
         self.has_data()
     }
 
-    /// Whether the service cannot form, because a running node is known not to have started it.
-    fn is_missing_on_a_peer(&self) -> bool {
-        false
-    }
-
     /// Succeeds once this node has loaded the service's data, and while its calls can succeed.
     fn health(&self) -> Result<(), Unhealthy>;
 

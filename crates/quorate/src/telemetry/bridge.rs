@@ -1,6 +1,4 @@
 //! Recorders that pass the series of one version of `metrics` to the recorder of the other.
-//!
-//! Each is installed only by the code that has just installed the global recorder of 0.24, so the two cannot form a loop.
 
 /// Both versions have the same interface, with distinct types.
 macro_rules! bridge {
@@ -116,7 +114,6 @@ pub(super) mod to_newer {
     bridge!(metrics => metrics_025);
 }
 
-#[cfg(feature = "cluster-http")]
 pub(super) mod to_older {
     bridge!(metrics_025 => metrics);
 }

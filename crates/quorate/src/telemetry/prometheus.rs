@@ -2,9 +2,7 @@
 
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 
-use super::bridge;
-
-/// Installs the recorder for both versions of `metrics`. It returns `None` if the program has installed its own for 0.24.
+/// Returns `None` if the program has installed its own recorder for `metrics` 0.24.
 pub(crate) fn install() -> Option<PrometheusHandle> {
     let mut builder = PrometheusBuilder::new();
     for name in WITH_BUCKETS {
@@ -12,11 +10,16 @@ pub(crate) fn install() -> Option<PrometheusHandle> {
             .set_buckets_for_metric(Matcher::Full(name.to_owned()), &BUCKETS_SECONDS)
             .expect("there are buckets");
     }
-    let handle = builder.install_recorder().ok()?;
-    // A program that has its own recorder for 0.25 keeps its series there.
-    let _ = metrics_025::set_global_recorder(bridge::to_older::Bridge);
-    Some(handle)
+    builder.install_recorder().ok()
 }
+
+/// The recorder's series. A comment tells a reader who misses the program's own series how to get them.
+pub(crate) fn render(recorder: &PrometheusHandle) -> String {
+    let hint = if *super::is_forwarding() { "" } else { HINT };
+    format!("{hint}{}", recorder.render())
+}
+
+const HINT: &str = "# For series that are recorded with `metrics` 0.25, call `quorate::telemetry::forward_from_metrics_0_25`.\n";
 
 /// The other distributions stay summaries. Their quantile series are released, and a name can have only one type.
 const WITH_BUCKETS: [&str; 2] =

@@ -129,6 +129,7 @@ impl Store {
     }
 
     /// What the operator must do, if `reason` lasts because the autopilot cannot replace some members.
+    /// Only a `Cluster` has an autopilot, so this names the command that covers all its services.
     pub(super) fn remedy_for_lost_members(&self, reason: &str) -> Option<String> {
         let nodes =
             Vec::from_iter(self.0.progress.borrow().irreplaceable.iter().map(NodeId::to_string)).join(" ");
@@ -137,7 +138,7 @@ impl Store {
         }
         Some(format!(
             "no quorum of the members has the data, because these are silent or have lost theirs: {nodes}; bring them back, or if their \
-             disks are gone, give up the writes that only they held with `quorate-admin quorum remove-node {nodes} --lost --yes`"
+             disks are gone, give up the writes that only they held with `quorate-admin remove-node {nodes} --lost --yes`"
         ))
     }
 

@@ -129,6 +129,7 @@ impl Exchange {
                 let code =
                     if served.starts_with(NO_SUCH_GROUP) { Code::NoSuchGroup } else { Code::NotServed };
                 return code.because(match self.service.get() {
+                    Some(name) if code == Code::NotServed => format!("node {node} serves no clients of the service `{name}` now: {served}"),
                     Some(name) => format!("node {node} serves no clients of the service `{name}`: {served}; check the name"),
                     None => format!("node {node} serves no clients of group {group}: {served}; check the name, or see `Node::serve`"),
                 });

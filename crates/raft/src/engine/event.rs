@@ -177,7 +177,7 @@ pub enum Event {
         /// For a snapshot: the name of a backup of it in the log's directory.
         backup: Option<String>,
         /// Whether a higher application version has added the fields to its state, and is not committed. That happens beside a canary and after
-        /// its rollback. The fields are not in use then, so `Node::dropped_fields` omits them.
+        /// its rollback. The fields are not in use then, so `quorate-admin health` omits them.
         are_unused: bool,
     },
     /// A command of this node goes to the log without some fields, because members with an older application version lack them.

@@ -112,6 +112,12 @@ impl AnyNode {
     }
 
     pub(crate) fn dropped_fields(&self) -> Vec<String> {
+        self.findings.lock().all_fields()
+    }
+
+    /// The dropped fields that were in use. Those of a canary that was rolled back are no problem for an operator.
+    #[cfg(feature = "typed")]
+    pub(crate) fn lost_fields(&self) -> Vec<String> {
         self.findings.lock().dropped_fields.iter().cloned().collect()
     }
 }

@@ -290,7 +290,9 @@ impl Host for RaftHost {
                     cx.handle(EngineInput::Unsent(*unsent));
                 }
             }
-            EngineOutput::SetAddress { node, address } => self.links.set_address(node, &address),
+            EngineOutput::SetAddress { node, address } => {
+                self.observer.origin.span().in_scope(|| self.links.set_address(node, &address));
+            }
             EngineOutput::AdminDone { id, result } => match self.admin.remove(id) {
                 Some(Some(reply)) => {
                     // The caller may read the status as soon as it has the answer.

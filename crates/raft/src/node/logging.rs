@@ -1,8 +1,11 @@
 //! Log lines that name their node, group and service. One process runs many groups, so a line without those is ambiguous.
 
 use quorate_core::NodeId;
+use tracing::Span;
 
+use super::Node;
 use crate::types::config::Config;
+use crate::types::state_machine::StateMachine;
 
 /// The fields that each log line of a node starts with.
 #[derive(Clone, Debug)]
@@ -15,6 +18,31 @@ pub(crate) struct Origin {
 impl Origin {
     pub(crate) fn of(config: &Config) -> Self {
         Self { node: config.node, group: config.group, service: config.service.clone() }
+    }
+
+    /// Names the service in the lines of code that does not know it. Without a service, it does nothing.
+    pub(crate) fn span(&self) -> Span {
+        match &self.service {
+            // At this level, each filter that passes a line passes the span too. It outlives the caller's span, so it has no parent.
+            Some(service) => tracing::error_span!(parent: None, "quorate", service),
+            None => Span::none(),
+        }
+    }
+}
+
+impl Config {
+    /// A span that names the service, for the tasks of a crate that builds on this group.
+    #[doc(hidden)]
+    pub fn log_span(&self) -> Span {
+        Origin::of(self).span()
+    }
+}
+
+impl<S: StateMachine> Node<S> {
+    /// As [`Config::log_span`].
+    #[doc(hidden)]
+    pub fn log_span(&self) -> Span {
+        self.any.origin.span()
     }
 }
 

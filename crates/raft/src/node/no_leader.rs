@@ -56,10 +56,17 @@ impl NoLeader {
 }
 
 impl SilentVoter {
-    fn describe(&self, seeding: Option<&Seeding>) -> String {
+    fn is_replaced(&self, empty_peers: &[String]) -> bool {
+        !self.address.is_empty() && empty_peers.contains(&self.address)
+    }
+
+    fn describe(&self, seeding: Option<&Seeding>, empty_peers: &[String]) -> String {
         let Self { node, address, error } = self;
         let name =
             if address.is_empty() { format!("node {node}") } else { format!("node {node} at {address}") };
+        if self.is_replaced(empty_peers) {
+            return format!("{name} was replaced by an empty node");
+        }
         match (seeding.and_then(|seeding| seeding.failure_of(*node)), error) {
             (Some(failure), _) => format!("{name} has stopped, because {failure}"),
             (None, Some(error)) => format!("{name} does not answer ({error})"),
@@ -109,14 +116,21 @@ fn cause_among_peers(engine: &Engine, links: &dyn Links) -> NoLeader {
 
 fn no_majority(voters: usize, silent: &[SilentVoter], seeding: Option<&Seeding>) -> String {
     let mut parts = vec![format!("a majority of the {voters} voters is missing")];
-    parts.extend(silent.iter().map(|voter| voter.describe(seeding)));
-    if seeding.is_some_and(Seeding::has_empty_peer) {
+    let empty_peers = seeding.map(Seeding::empty_peers).unwrap_or_default();
+    parts.extend(silent.iter().map(|voter| voter.describe(seeding, &empty_peers)));
+    // A voter that is only silent may be rebooting, or serving beyond a partition. A recovery would then lose its writes.
+    let replaced = silent.iter().filter(|voter| voter.is_replaced(&empty_peers)).count();
+    if 2 * replaced >= voters {
         parts.push(REPLACED.to_owned());
+    } else if !empty_peers.is_empty() {
+        parts.push(WAITING.to_owned());
     }
     parts.join("; ")
 }
 
 const DISPLACED: &str = "a newer process has this node's ID, as after a start on a copy of its directory, and the peers talk only to \
                          that process; stop the one that was started by mistake";
+const WAITING: &str = "empty nodes wait to join, which needs a majority; start the missing voters with their directories, or repair \
+                       the network; if their disks are gone, the runbook covers a lost majority";
 const REPLACED: &str = "empty nodes wait to join, which needs a majority; start the missing voters with their directories, or if \
                         those are lost, use `quorate-admin recover` or restore a backup";

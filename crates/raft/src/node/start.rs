@@ -115,7 +115,7 @@ type NewApplier = Box<dyn FnOnce() -> Result<Box<AnyApplier>, ApplyError> + Send
 fn transport_links(config: &Config, transport: Arc<dyn Transport>) -> Result<Arc<dyn Links>, StartError> {
     if transport.local().node != config.node {
         let value = format!("{} (the transport's is {})", config.node, transport.local().node);
-        return Err(rejected(SettingError::new("node", "must equal the transport's node ID", value)));
+        return Err(rejected(config, SettingError::new("node", "must equal the transport's node ID", value)));
     }
     Ok(Arc::new(TransportGroups::new(transport)?.links(config.group)))
 }
@@ -141,9 +141,10 @@ async fn run(
     config.snapshot_on_thread &= !simulation::is_active();
     // Only an empty node is refused for this, so that it does not keep a member from restarting.
     let repeated = config.repeated.take();
-    config.check().map_err(rejected)?;
+    config.check().map_err(|error| rejected(&config, error))?;
     let seed_links = seed::check(&config, links.as_ref())?;
-    fit(&mut config, links.message_bytes_max(), storage.entry_bytes_max()).map_err(rejected)?;
+    fit(&mut config, links.message_bytes_max(), storage.entry_bytes_max())
+        .map_err(|error| rejected(&config, error))?;
     if !links.supports_envelopes() {
         log!(warn, config, "these links keep the cluster in format 1; see `Links::supports_envelopes`");
         config.format_version = 1;
@@ -228,8 +229,8 @@ async fn run(
 }
 
 /// Logs the value of an invalid setting, for which [`StartError::Config`] has no room.
-fn rejected(error: SettingError) -> StartError {
-    tracing::error!("the node did not start: invalid Raft config: {error}");
+fn rejected(config: &Config, error: SettingError) -> StartError {
+    log!(error, config, "the node did not start: invalid Raft config: {error}");
     StartError::Config(error.into())
 }
 

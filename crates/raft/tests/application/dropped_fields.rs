@@ -1,17 +1,20 @@
 //! Changes of the state's types: none loses data silently, and the allowed ones raise no alarm.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_raft::client::{Admin, ClientConfig, Server, Servers};
 use quorate_raft::recovery::{Backup, RecoveryError};
 use quorate_raft::state_machine::Schema;
 use quorate_raft::{ApplyContext, Config, Event, Handle, Node, SerdeStateMachine, StartError, StateMachine};
-use quorate_wal::{Disk, File, Open};
+use quorate_transport::MemoryNetwork;
+use quorate_wal::{Disk, File, Open, SimulatedDisk};
 use serde::{Deserialize, Serialize};
 
 use super::{drain, pass};
 use crate::driver::cluster::soon;
-use crate::group::Group;
+use crate::group::{Group, open};
 
 type Map = BTreeMap<String, u64>;
 
@@ -392,7 +395,7 @@ async fn a_rollback_tells_a_skipped_field_from_a_renamed_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_rollback_of_a_versioned_addition_is_no_error_and_leaves_no_report() {
+async fn the_rollback_of_a_versioned_addition_is_listed_but_is_no_error() {
     program!(Old { entries: Map }, |it| &mut it.entries, {
         const SCHEMA: Schema = Schema::exact();
     });
@@ -407,9 +410,43 @@ async fn the_rollback_of_a_versioned_addition_is_no_error_and_leaves_no_report()
     pass(2).await;
     assert!(log.contains("ignored the fields that a newer program has added"));
     assert_eq!(log.count(tracing::Level::ERROR), 0);
-    assert!(rolled_back.dropped_fields().is_empty());
+    // As in release 0.1.4, a program still finds the fields, for as long as their backup is kept.
+    assert_eq!(rolled_back.dropped_fields(), ["mode"]);
     rolled_back.shutdown().await;
-    assert!(deploy::<New>(&mut group, 3).await.unwrap().dropped_fields().is_empty());
+    let upgraded = deploy::<New>(&mut group, 3).await.unwrap();
+    assert_eq!(upgraded.dropped_fields(), ["mode"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_operators_health_omits_the_fields_of_a_canary_also_after_a_restart() {
+    program!(Old { entries: Map }, |it| &mut it.entries, {
+        const SCHEMA: Schema = Schema::exact();
+    });
+    program!(New { entries: Map, mode: Mode }, |it| &mut it.entries, {
+        const APPLICATION_VERSION: u32 = 1;
+        const SCHEMA: Schema = Schema::exact();
+    });
+    async fn run<S: StateMachine<Command: From<String>> + Default>(disk: &SimulatedDisk, dropped: &[&str]) {
+        let network = MemoryNetwork::new(1.into());
+        let mut config = Config::new(1).members([(1, "memory:1")]);
+        config.manual_version_commit = true;
+        let transport = Arc::new(network.join(1.into()));
+        let node = Node::start(config, open(disk), S::default(), transport).await.unwrap();
+        let _server = Server::admin_only(&node).unwrap();
+        pass(5).await;
+        node.propose("0".to_owned()).await.unwrap();
+        node.snapshot().await.unwrap();
+        let servers = Servers::from_seed(Arc::new(network.join(9.into())), "memory:1").unwrap();
+        let health = Admin::connect(servers, ClientConfig::default()).unwrap().health().await.unwrap();
+        assert!(health[0].dropped_fields.is_empty(), "{health:?}");
+        assert_eq!(node.dropped_fields(), dropped);
+        node.shutdown().await;
+    }
+    let disk = SimulatedDisk::new(1);
+    run::<Old>(&disk, &[]).await;
+    run::<New>(&disk, &[]).await;
+    run::<Old>(&disk, &["mode"]).await;
+    run::<New>(&disk, &["mode"]).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -15,7 +15,6 @@ use quorate_raft::client::operator::report::ReplicaReport;
 use quorate_raft::members::{Change, Member, MemberRole, Members};
 use quorate_raft::recovery::offline::backup_service;
 use quorate_raft::recovery::{Backup, RecoveryError};
-use quorate_raft::seed::Doubt;
 use quorate_raft::{Log, Node, StateMachine};
 use tokio::time::timeout;
 
@@ -150,10 +149,6 @@ impl<S: StateMachine, H: GroupServer> Service for Group<S, H> {
     fn has_formed(&self) -> bool {
         // Nothing is durable while the first snapshot arrives.
         self.has_data() || self.node.status().leader.is_some()
-    }
-
-    fn is_missing_on_a_peer(&self) -> bool {
-        matches!(self.node.doubt(), Some(Doubt::NotStarted(_)))
     }
 
     fn health(&self) -> Result<(), Unhealthy> {

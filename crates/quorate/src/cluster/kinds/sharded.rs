@@ -11,6 +11,7 @@ use quorate_raft::client::operator::report::ReplicaReport;
 use quorate_sharded::internal::{Managed, ManagedServer};
 use quorate_sharded::{Server, Shard};
 use tokio::task::JoinSet;
+use tracing::{Instrument, Span};
 
 use super::raft::require_strict;
 use crate::cluster::admission::Admitted;
@@ -87,6 +88,7 @@ impl Cluster {
         if !self.config.wall_clock.ahead().is_zero() {
             config.raft.start_time = Some(self.config.wall_clock.now());
         }
+        let span = config.raft.log_span();
         let server = quorate_sharded::Server::<S>::start(
             config,
             resources.directory.log.group(0),
@@ -96,10 +98,19 @@ impl Cluster {
         let server = server.map_err(|error| slot.failed(error))?;
         let client = server.client();
         let managed = server.managed();
-        let restore = JoinSet::from_iter(backup.map(|backup| restore(managed.clone(), backup)));
+        let restore = JoinSet::from_iter(
+            backup.map(|backup| restore(managed.clone(), backup).instrument(span.clone())),
+        );
         let size = self.config.size;
-        slot.fill(Arc::new(Sharded { server, managed, size, had_ranges: stored > 1, _restore: restore }))
-            .await?;
+        slot.fill(Arc::new(Sharded {
+            server,
+            managed,
+            size,
+            had_ranges: stored > 1,
+            span,
+            _restore: restore,
+        }))
+        .await?;
         Ok(client)
     }
 }
@@ -110,6 +121,8 @@ struct Sharded<S: Shard> {
     size: usize,
     /// Whether the log had a range's replica at the start.
     had_ranges: bool,
+    /// Names the service in log lines.
+    span: Span,
     _restore: JoinSet<()>,
 }
 
@@ -146,8 +159,10 @@ impl<S: Shard> Service for Sharded<S> {
     }
 
     async fn hand_over(&self) {
-        if let Err(error) = self.managed.hand_over().await {
-            tracing::warn!(%error, "cannot give this node's part of the sharded service away yet");
+        if let Err(error) = self.managed.hand_over().instrument(self.span.clone()).await {
+            self.span.in_scope(
+                || tracing::warn!(%error, "cannot give this node's part of the sharded service away yet"),
+            );
         }
     }
 

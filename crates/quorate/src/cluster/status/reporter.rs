@@ -17,6 +17,7 @@ use crate::cluster::lifecycle::Lifecycle;
 use crate::cluster::node::blocking;
 use crate::cluster::operator::describe;
 use crate::cluster::registry::Registry;
+use crate::cluster::volume::Volume;
 use crate::cluster::{Config, Status};
 
 pub(in crate::cluster) struct Reporter {
@@ -137,7 +138,7 @@ impl Disk {
         let entries = sizes(directory);
         Self {
             used_bytes: entries.as_ref().map(|entries| entries.values().sum()),
-            free_bytes: free_bytes(directory),
+            free_bytes: Volume::of(directory).map(|volume| volume.available_bytes),
             entries: entries.unwrap_or_default(),
         }
     }
@@ -166,17 +167,6 @@ fn allocated_bytes(metadata: &Metadata) -> u64 {
 #[cfg(not(unix))]
 fn allocated_bytes(metadata: &Metadata) -> u64 {
     metadata.len()
-}
-
-#[cfg(unix)]
-fn free_bytes(directory: &Path) -> Option<u64> {
-    let volume = rustix::fs::statvfs(directory).ok()?;
-    Some(volume.f_bavail.saturating_mul(volume.f_frsize))
-}
-
-#[cfg(not(unix))]
-fn free_bytes(_: &Path) -> Option<u64> {
-    None
 }
 
 /// How long a report waits for each of its parts.

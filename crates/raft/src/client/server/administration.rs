@@ -91,7 +91,7 @@ fn health(node: &AnyNode) -> Result<Bytes, Failure> {
         term: status.term,
         applied: status.applied,
         fault_tolerance: status.fault_tolerance,
-        dropped_fields: node.dropped_fields(),
+        dropped_fields: node.lost_fields(),
         is_disputed: status.is_disputed,
     })
 }

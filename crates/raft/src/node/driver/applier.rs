@@ -96,6 +96,7 @@ impl Worker {
         let inbox = self.inbox.clone();
         let watchdog = Watchdog::new(move || inbox.wake());
         let mut woke_engine = false;
+        let span = self.origin.span();
         loop {
             let mut polls = 0;
             let job = poll_fn(|cx| {
@@ -123,7 +124,10 @@ impl Worker {
                     let outcome;
                     let version = applier.state_version();
                     let slots = Vec::from_iter(replies.iter_mut().map(|reply| reply.as_mut()?.slot.take()));
-                    let apply = |applier: &mut AnyApplier| buffer::collect(|| applier.apply(batch, slots));
+                    let span = span.clone();
+                    let apply = move |applier: &mut AnyApplier| {
+                        span.in_scope(|| buffer::collect(|| applier.apply(batch, slots)))
+                    };
                     if on_pool {
                         (applier, outcome) =
                             Box::pin(self.run_blocking(applier, &mut replies, apply)).await?;

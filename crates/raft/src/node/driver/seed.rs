@@ -176,12 +176,13 @@ impl Seeding {
         self.lock().heard.get(&node)?.introduction.failure
     }
 
-    /// Whether a process without a log is asking to be added.
-    pub(crate) fn has_empty_peer(&self) -> bool {
-        let is_waiting = |heard: &Heard| {
+    /// The addresses of the processes that have no log and are asking to be added.
+    pub(crate) fn empty_peers(&self) -> Vec<String> {
+        let is_waiting = |heard: &&Heard| {
             heard.introduction.instance.is_none() && heard.at.elapsed() <= WAITING_INTERVALS * self.interval
         };
-        self.lock().heard.values().any(is_waiting)
+        let state = self.lock();
+        state.heard.values().filter(is_waiting).map(|heard| heard.introduction.address.clone()).collect()
     }
 
     pub(crate) fn disagreements(&self) -> Vec<Disagreement> {

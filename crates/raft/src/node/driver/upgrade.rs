@@ -20,17 +20,36 @@ pub(crate) struct Findings(Mutex<Found>);
 #[derive(Debug, Default)]
 pub(crate) struct Found {
     pub(crate) dropped_fields: BTreeSet<String>,
-    /// The fields of an uncommitted version that have been reported.
+    /// The dropped fields that an uncommitted version had added.
     unused_fields: BTreeSet<String>,
     pub(crate) migration_failure: String,
+}
+
+impl Found {
+    pub(crate) fn all_fields(&self) -> Vec<String> {
+        // The fields that held data have the first claim on the limit.
+        let unused = self.unused_fields.difference(&self.dropped_fields);
+        let mut fields = Vec::from_iter(self.dropped_fields.iter().chain(unused).take(FIELDS_MAX).cloned());
+        fields.sort();
+        fields
+    }
 }
 
 impl Findings {
     /// Starts with the fields of the backups that earlier processes have kept. A damaged log cannot list them, and must still start.
     pub(super) fn new(snapshots: &Snapshots) -> Self {
         let kept = snapshots.files().and_then(|files| files.backed_up_fields().ok());
-        let dropped_fields = kept.into_iter().flatten().take(FIELDS_MAX).collect();
-        Self(Mutex::new(Found { dropped_fields, ..Found::default() }))
+        let mut found = Found::default();
+        for label in kept.into_iter().flatten() {
+            match label.strip_prefix(UNUSED) {
+                Some(field) if found.unused_fields.len() < FIELDS_MAX => {
+                    found.unused_fields.insert(field.to_owned())
+                }
+                None if found.dropped_fields.len() < FIELDS_MAX => found.dropped_fields.insert(label),
+                _ => continue,
+            };
+        }
+        Self(Mutex::new(found))
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, Found> {
@@ -73,11 +92,10 @@ impl Findings {
         applier.restore(snapshot)?;
         let Some(dropped) = applier.state.drops.take() else { return Ok(None) };
         let index = applier.applied().index;
-        // Later processes report the fields in a backup's name as lost.
-        let lost =
-            if dropped.is_from_newer { Vec::new() } else { Vec::from_iter(dropped.fields.iter().cloned()) };
+        let prefix = if dropped.is_from_newer { UNUSED } else { "" };
+        let labels = Vec::from_iter(dropped.fields.iter().map(|field| format!("{prefix}{field}")));
         let backup = match snapshots.files() {
-            Some(files) => files.keep_backup(index, &lost, &as_backup(again)?.to_bytes())?,
+            Some(files) => files.keep_backup(index, &labels, &as_backup(again)?.to_bytes())?,
             None => None,
         };
         Ok(self.dropped(dropped, index, backup))
@@ -100,3 +118,5 @@ fn done(completion: Completion) -> EngineInput {
 }
 
 const FIELDS_MAX: usize = 64;
+/// Marks an unused field in a backup's name, from which later processes learn of the dropped fields.
+const UNUSED: &str = "unused.";

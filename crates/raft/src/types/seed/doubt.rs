@@ -81,8 +81,7 @@ pub enum Doubt {
     NotStarted(String),
     /// The named node has a cluster's log, but no member that answers has a leader, which alone could add this node.
     #[error(
-        "node {0} has a cluster, but no leader to add this node; start a majority of its voters with their directories, or if those \
-         are lost, use `quorate-admin recover` or restore a backup"
+        "node {0} has a cluster, but knows no leader to add this node; if this lasts, the health of node {0} names the cause"
     )]
     NoLeader(NodeId),
 }

@@ -83,10 +83,7 @@ impl Service for Leaderless {
         {
             return Err(Unhealthy::new(format!("{why}; {DISPLACED}")));
         }
-        // The store names the command for a store alone, which would leave the nodes in the other services.
-        Err(Unhealthy::new(
-            why.to_string().replace("quorate-admin quorum remove-node", "quorate-admin remove-node"),
-        ))
+        Err(why)
     }
 
     async fn members(&self) -> Result<Vec<NodeId>, BoxError> {
