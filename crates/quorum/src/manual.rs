@@ -21,8 +21,11 @@ pub mod design {}
 /// [`docs/guide/changing-types.md`]: crate::manual::operations
 /// [metadata]: crate::manual::data_types#metadata
 /// [runbook]: crate::manual::operations
+/// [upgrade page]: #repository
 ///
 #[cfg_attr(any(not(doctest), all(feature = "driver", feature = "redb")), doc = include_str!("../docs/operations.md"))]
+///
+/// <style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>
 pub mod operations {}
 
 /// [undetected]: crate::manual::operations#what-cannot-be-detected
