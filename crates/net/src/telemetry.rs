@@ -1,6 +1,6 @@
 //! Metrics, compiled out without the `metrics` feature.
 //!
-//! The names are public interface and are listed under [operations](crate::manual::operations).
+//! The names are public interface and are listed in `docs/metrics.md` in the repository.
 #![cfg_attr(not(feature = "metrics"), allow(unused_variables, clippy::unused_self))]
 
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Metrics use the names in `docs/operations.md`.
+//! Metrics use the names in the repository's `docs/metrics.md`.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -95,7 +95,7 @@ fn the_documented_names_are_used() {
     ] {
         assert!(seen.contains(expected), "{expected} is missing in {seen:#?}");
     }
-    let page = include_str!("../docs/operations.md");
+    let page = include_str!("../../../docs/metrics.md");
     for name in seen.iter().filter_map(|key| key.split('{').next()) {
         assert!(page.contains(name), "{name} is not documented");
     }

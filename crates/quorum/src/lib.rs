@@ -20,8 +20,6 @@
 //! [design]: manual::design
 //! [operations]: manual::operations
 //! [start]: manual::operations#start-a-cluster
-//! [testing]: manual::testing
-//! [types]: manual::operations#change-the-type-of-typed-values
 //! [undetected]: manual::operations#what-cannot-be-detected
 //! [`AnswerTimes`]: status::AnswerTimes
 //! [`Builder::failure_detector`]: Builder::failure_detector
@@ -63,6 +61,7 @@
 //! [`docs/benchmarks.md`]: #repository
 //! [`quorate-net`]: #repository
 //! [`quorate-single-leader`]: #repository
+//! [types]: crate::manual::data_types#change-the-type-of-typed-values
 //!
 #![cfg_attr(feature = "driver", doc = include_str!("../README.md"))]
 #![cfg_attr(

@@ -2,8 +2,14 @@
 
 /// [clocks]: crate::manual::operations#corrupt-records-and-wrong-clocks
 /// [consistency]: crate::manual::consistency
+/// [further limits]: crate::manual::design#sets-maps-and-counters
+/// [access level]: #repository
+/// [upgrade page]: #repository
+/// [changing your types]: #repository
 ///
 #[cfg_attr(any(not(doctest), feature = "typed"), doc = include_str!("../docs/data-types.md"))]
+///
+/// <style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>
 pub mod data_types {}
 
 #[doc = include_str!("../docs/consistency.md")]
@@ -15,20 +21,22 @@ pub mod data_types {}
 #[doc = include_str!("../docs/quorum_reads.svg")]
 pub mod consistency {}
 
+/// [cannot be detected]: crate::manual::operations#what-cannot-be-detected
+/// [command that gives them up]: crate::manual::operations#remove-dead-nodes
+///
 #[doc = include_str!("../docs/design.md")]
 pub mod design {}
 
-/// [`docs/guide/changing-types.md`]: crate::manual::operations
-/// [metadata]: crate::manual::data_types#metadata
 /// [runbook]: crate::manual::operations
-/// [upgrade page]: #repository
+/// [metrics and alerts]: #repository
+/// [design page]: crate::manual::design#damage-and-clocks
+/// [quorate-admin]: #repository
 ///
 #[cfg_attr(any(not(doctest), all(feature = "driver", feature = "redb")), doc = include_str!("../docs/operations.md"))]
 ///
 /// <style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>
 pub mod operations {}
 
-/// [undetected]: crate::manual::operations#what-cannot-be-detected
-///
-#[doc = include_str!("../docs/testing.md")]
+// The page is part of `operations` and `design`. The module stays, so that its path resolves.
+#[doc(hidden)]
 pub mod testing {}

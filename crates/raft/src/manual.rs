@@ -2,8 +2,6 @@
 
 /// [`docs/guide/changing-types.md`]: crate::manual::changing_the_state_machine
 /// [replace a disk]: crate::manual::operations#replace-a-disk
-/// [repair]: crate::manual::repair
-/// [recover]: crate::manual::operations#recover-from-the-loss-of-a-majority
 ///
 #[doc = include_str!("../docs/changing-the-state-machine.md")]
 pub mod changing_the_state_machine {}
@@ -17,8 +15,12 @@ pub mod change_feed {}
 /// [change feed]: crate::manual::change_feed
 /// [locks]: crate::manual::locks
 /// [reads]: crate::manual::reads
+/// [access level]: #repository
+/// [design page]: crate::manual::design#final-errors
 ///
 #[doc = include_str!("../docs/clients.md")]
+///
+/// <style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>
 pub mod clients {}
 
 /// [operations]: crate::manual::operations
@@ -29,15 +31,21 @@ pub mod clients {}
 #[doc = include_str!("../docs/deployment.md")]
 pub mod deployment {}
 
+/// [dispute]: crate::manual::repair#disputes
+///
 #[doc = include_str!("../docs/design.md")]
 pub mod design {}
 
 /// [replace a disk]: crate::manual::operations#replace-a-disk
-/// [recover]: crate::manual::operations#recover-from-the-loss-of-a-majority
 /// [large state]: crate::manual::large_state
 /// [runbook]: crate::manual::operations
+/// [check a node's files]: #repository
+/// [end a dispute]: #repository
+/// [design page]: crate::manual::design#comparisons-and-quarantine
 ///
 #[doc = include_str!("../docs/repair.md")]
+///
+/// <style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>
 pub mod repair {}
 
 #[doc = include_str!("../docs/groups.md")]
@@ -59,8 +67,13 @@ pub mod locks {}
 /// [changing the state machine]: crate::manual::changing_the_state_machine
 /// [repair]: crate::manual::repair
 /// [runbook]: crate::manual::operations
+/// [metrics and alerts]: #repository
+/// [task of the same name]: #repository
+/// [choose a copy by hand]: #repository
 ///
 #[doc = include_str!("../docs/operations.md")]
+///
+/// <style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>
 pub mod operations {}
 
 /// [groups]: crate::manual::groups

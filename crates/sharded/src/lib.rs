@@ -1,5 +1,4 @@
 //! [operations]: manual::operations
-//! [backups and recovery]: manual::recovery
 //! [design]: manual::design
 //!
 #![doc = include_str!("../README.md")]
@@ -24,20 +23,26 @@ pub mod internal {
 pub mod manual {
     //! How to run a cluster, and how it works.
 
+    /// [command]: crate::manual::operations#recover-a-range
+    ///
     #[doc = include_str!("../docs/design.md")]
     pub mod design {}
 
     /// [`docs/guide/changing-types.md`]: quorate_raft::manual::changing_the_state_machine
-    /// [backups and recovery]: crate::manual::recovery
     /// [runbook]: crate::manual::operations
+    /// [metrics and alerts]: #repository
+    /// [design page]: crate::manual::design#restores-and-recoveries
+    /// [end a dispute]: #repository
+    /// [acts sooner]: crate::manual::design#following-a-clusters-size
+    /// [access level]: #repository
     ///
     #[doc = include_str!("../docs/operations.md")]
+    ///
+    /// <style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>
     pub mod operations {}
 
-    /// [when nodes fail]: crate::manual::operations#when-nodes-fail
-    /// [runbook]: crate::manual::operations
-    ///
-    #[doc = include_str!("../docs/recovery.md")]
+    // The page is part of `operations`. The module stays, so that its path resolves.
+    #[doc(hidden)]
     pub mod recovery {}
 }
 

@@ -1,7 +1,7 @@
 //! Checks backups, and recovers a cluster whose metadata group has lost its majority. These calls block.
 //!
 //! [`Client`](crate::Client) takes and restores backups, and recovers single ranges. The manual has the
-//! [procedures](crate::manual::recovery).
+//! [procedures](crate::manual::operations#back-up-and-restore).
 
 use std::path::Path;
 

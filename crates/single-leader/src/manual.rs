@@ -3,5 +3,10 @@
 #[doc = include_str!("../docs/design.md")]
 pub mod design {}
 
+/// [alerts]: #repository
+/// [repairs itself]: crate::manual::design#rollback-and-state-transfer
+///
 #[doc = include_str!("../docs/operations.md")]
+///
+/// <style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>
 pub mod operations {}

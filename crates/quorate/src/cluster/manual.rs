@@ -5,24 +5,29 @@
 #[doc = include_str!("../../docs/deleting.md")]
 pub mod deleting {}
 
+/// [writing a transport]: #repository
+/// [age of the newest backup]: #repository
+/// [running a cluster]: crate::cluster
+///
 // The page's examples use a store and the test cluster.
 #[cfg_attr(
     any(not(doctest), all(feature = "cluster-testing", feature = "kv-redb")),
     doc = include_str!("../../docs/embedding.md")
 )]
+///
+/// <style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>
 pub mod embedding {}
 
-#[doc = include_str!("../../docs/network.md")]
+// The page is part of `cluster.md`. The module stays, so that its path resolves.
+#[doc(hidden)]
 pub mod network {}
 
-/// [runbook]: crate::cluster
-///
-#[doc = include_str!("../../docs/resizing.md")]
+// The page is part of `cluster.md`. The module stays, so that its path resolves.
+#[doc(hidden)]
 pub mod resizing {}
 
-/// [runbook]: crate::cluster
-///
-#[doc = include_str!("../../docs/secrets.md")]
+// The page is part of `cluster.md`. The module stays, so that its path resolves.
+#[doc(hidden)]
 pub mod secrets {}
 
 /// [runbook]: crate::cluster

@@ -126,7 +126,7 @@ impl Cluster {
 
     /// Like [`start`](Self::start), on the transport that `connect` makes for this cluster and node.
     ///
-    /// The transport must support addresses and `dial`, as the [manual](super::manual::network#a-network-of-your-own) explains.
+    /// The transport must support addresses and `dial`, as the [manual](super::manual::embedding#a-network-of-your-own) explains.
     /// It authenticates its peers itself, so the config must have no secrets. `listen` and `advertise` are not used.
     /// Shut the transport down after the node.
     ///

@@ -40,7 +40,7 @@ use crate::types::operation::Context;
 /// - Only bincode fits the value into `Config::value_bytes_max`, or decodes it again.
 ///
 /// Do not change `T` until [`count_bincode`](Self::count_bincode) returns zero. The
-/// [operations page](crate::manual::operations#change-the-type-of-typed-values) gives the steps.
+/// [manual](crate::manual::data_types#change-the-type-of-typed-values) gives the steps.
 ///
 /// # Example
 ///

@@ -13,7 +13,7 @@ use crate::types::identity::Identity;
 ///
 /// Use it only if all members stop at entry `index`, and on the one with the highest [`Status::last`](crate::Status::last). All
 /// other entries stay. The other members rejoin empty, so none can apply the command. Its session is closed, so that a retry
-/// does not bring it back; the session's later commands fail too. See the [procedure](crate::manual::changing_the_state_machine#skip-a-poison-command).
+/// does not bring it back; the session's later commands fail too. See the [procedure](crate::manual::operations#skip-a-poison-command).
 ///
 /// The call blocks. If it is interrupted, the entries from `index` on may be gone; none of them was acknowledged.
 ///
