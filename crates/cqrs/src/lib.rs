@@ -1,6 +1,7 @@
 //! [stores]: manual::stores
 //! [monitor]: manual::operations#monitor
 //! [operations]: manual::operations
+//! [design]: manual::design
 //!
 #![cfg_attr(feature = "wal", doc = include_str!("../README.md"))]
 #![cfg_attr(

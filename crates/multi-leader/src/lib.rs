@@ -1,6 +1,6 @@
 //! [operations]: manual::operations
 //! [design]: manual::design
-//! [limits the number of starts]: crate::manual::design#growth-with-restarts
+//! [limits the number of starts]: manual::design#growth-with-restarts
 //!
 #![cfg_attr(feature = "driver", doc = include_str!("../README.md"))]
 #![cfg_attr(not(feature = "driver"), doc = "Multi-leader (active-active) key-value replication.")]

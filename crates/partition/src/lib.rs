@@ -1,7 +1,9 @@
-//! [metrics]: manual::design#metrics
 //! [design]: manual::design
+//! [metrics]: #repository
 //!
 #![doc = include_str!("../README.md")]
+//!
+//! <style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod catalog;

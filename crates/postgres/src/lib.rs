@@ -21,7 +21,12 @@ pub mod manual {
     #[doc = include_str!("../docs/design.md")]
     pub mod design {}
 
+    /// [design page]: crate::manual::design#calls-that-read-more-than-they-return
+    /// [upgrade page]: #repository
+    ///
     #[doc = include_str!("../docs/operations.md")]
+    ///
+    /// <style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>
     pub mod operations {}
 
     #[doc = include_str!("../docs/recovery.md")]

@@ -61,7 +61,7 @@
 //! [`docs/benchmarks.md`]: #repository
 //! [`quorate-net`]: #repository
 //! [`quorate-single-leader`]: #repository
-//! [types]: crate::manual::data_types#change-the-type-of-typed-values
+//! [types]: manual::data_types#change-the-type-of-typed-values
 //!
 #![cfg_attr(feature = "driver", doc = include_str!("../README.md"))]
 #![cfg_attr(

@@ -12,7 +12,6 @@
 #![cfg_attr(not(feature = "tonic"), doc = "[`ByGrpcStatus`]: #features")]
 #![cfg_attr(not(feature = "tower"), doc = "[`middleware`]: #features")]
 #![cfg_attr(not(feature = "tower"), doc = "[`PipelineLayer`]: #features")]
-//! [overload and retry storms]: manual::overload
 //! [HTTP services]: manual::http
 //! [distributed rate limits]: manual::distributed
 //! [configuration files]: manual::configuration
@@ -102,6 +101,8 @@
 //! [`Verdict`]: pipeline::Verdict
 //! [`WithFallback`]: fallback::WithFallback
 //! [`docs/benchmarks.md`]: #repository
+//! [upstream resilience]: #repository
+//! [downstream resilience]: #repository
 //!
 #![doc = include_str!("../README.md")]
 #![doc = "\n<style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>"]

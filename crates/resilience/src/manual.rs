@@ -1,4 +1,4 @@
-//! Overload, HTTP services, distributed rate limits, configuration files, testing and design.
+//! HTTP services, distributed rate limits, configuration files, testing and design.
 
 #[cfg_attr(any(not(doctest), feature = "serde"), doc = include_str!("../docs/configuration.md"))]
 pub mod configuration {}
@@ -6,21 +6,25 @@ pub mod configuration {}
 #[doc = include_str!("../docs/design.md")]
 pub mod design {}
 
+/// [counts the requests]: #repository
+/// [`rate_limiter`]: #repository
+///
 #[cfg_attr(any(not(doctest), feature = "distributed"), doc = include_str!("../docs/distributed.md"))]
+///
+/// <style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>
 pub mod distributed {}
 
-/// [overload]: crate::manual::overload
+/// [balanced client's rules]: #repository
+/// [client of `quorate-balance`]: #repository
+/// [upstream resilience]: #repository
 ///
 #[cfg_attr(any(not(doctest), feature = "http"), doc = include_str!("../docs/http.md"))]
+///
+/// <style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>
 pub mod http {}
 
-#[doc = include_str!("../docs/overload.md")]
-///
-/// <style>.docblock img { display: none }</style>
-///
-#[doc = include_str!("../docs/overload.svg")]
-///
-#[doc = include_str!("../docs/outage.svg")]
+// The page is part of the guide's chapters on resilience. The module stays, so that its path resolves.
+#[doc(hidden)]
 pub mod overload {}
 
 #[doc = include_str!("../docs/testing.md")]

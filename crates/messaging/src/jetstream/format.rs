@@ -1,4 +1,4 @@
-//! Headers and stored settings. [The manual](crate::manual::jetstream) describes the layout.
+//! Headers and stored settings. [The manual](crate::manual::design#layout) describes the layout.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
