@@ -10,6 +10,7 @@ pub mod design {}
 /// [raft's deployment page]: #repository
 /// [raft's operations page]: #repository
 /// [runbook]: #repository
+/// [finding a server]: #repository
 ///
 #[doc = include_str!("../docs/operations.md")]
 ///

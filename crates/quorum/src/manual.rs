@@ -12,13 +12,12 @@
 /// <style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>
 pub mod data_types {}
 
+/// [consistency models and cap]: #repository
+/// [simulations]: #repository
+///
 #[doc = include_str!("../docs/consistency.md")]
 ///
-/// <style>.docblock img { display: none }</style>
-///
-#[doc = include_str!("../docs/level_one.svg")]
-///
-#[doc = include_str!("../docs/quorum_reads.svg")]
+/// <style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>
 pub mod consistency {}
 
 /// [cannot be detected]: crate::manual::operations#what-cannot-be-detected

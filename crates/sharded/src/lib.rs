@@ -35,6 +35,7 @@ pub mod manual {
     /// [end a dispute]: #repository
     /// [acts sooner]: crate::manual::design#following-a-clusters-size
     /// [access level]: #repository
+    /// [finding a server]: #repository
     ///
     #[doc = include_str!("../docs/operations.md")]
     ///

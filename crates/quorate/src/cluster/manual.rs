@@ -10,6 +10,9 @@ pub mod deleting {}
 /// [running a cluster]: crate::cluster
 ///
 // The page's examples use a store and the test cluster.
+/// [distributed rate limits]: #repository
+/// [changing your types]: #repository
+///
 #[cfg_attr(
     any(not(doctest), all(feature = "cluster-testing", feature = "kv-redb")),
     doc = include_str!("../../docs/embedding.md")
