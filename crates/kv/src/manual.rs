@@ -4,8 +4,12 @@
 pub mod design {}
 
 /// [runbook]: crate::manual::operations
+/// [metrics and alerts]: #repository
+/// [access level]: #repository
 ///
 #[doc = include_str!("../docs/operations.md")]
+///
+/// <style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>
 pub mod operations {}
 
 /// [`docs/guide/changing-types.md`]: crate::Kv::update
