@@ -1,18 +1,17 @@
 //! Further pages on running a cluster. The [main page](crate::cluster) has the services and the settings.
 
-/// [runbook]: crate::cluster
-///
-#[doc = include_str!("../../docs/deleting.md")]
+// The page is part of `embedding` and the runbook. The module stays, so that its path resolves.
+#[doc(hidden)]
 pub mod deleting {}
 
 /// [writing a transport]: #repository
 /// [age of the newest backup]: #repository
 /// [running a cluster]: crate::cluster
-///
-// The page's examples use a store and the test cluster.
 /// [distributed rate limits]: #repository
 /// [changing your types]: #repository
+/// [deletes a service]: #repository
 ///
+// The page's examples use a store and the test cluster.
 #[cfg_attr(
     any(not(doctest), all(feature = "cluster-testing", feature = "kv-redb")),
     doc = include_str!("../../docs/embedding.md")
