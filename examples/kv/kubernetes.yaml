@@ -64,8 +64,7 @@ spec:
             - { name: QUORATE_SEED_ADDRESS, value: "kv:7000" }
             - { name: QUORATE_DIRECTORY, value: /data/node }
             - { name: QUORATE_HTTP, value: "0.0.0.0:8080" }
-            # For quorate-admin.
-            - { name: QUORATE_SERVICE, value: kv }
+            - { name: KV_BACKUP_DIRECTORY, value: /backups }
             - { name: QUORATE_STOP_TIMEOUT, value: 2m }
             - name: QUORATE_ADVERTISE
               valueFrom: { fieldRef: { fieldPath: status.podIP } }
@@ -91,8 +90,11 @@ spec:
             periodSeconds: 2
           volumeMounts:
             - { name: data, mountPath: /data }
+            - { name: backups, mountPath: /backups }
             - { name: secrets, mountPath: /secrets, readOnly: true }
       volumes:
+        - name: backups
+          persistentVolumeClaim: { claimName: kv-backups }
         - name: secrets
           secret: { secretName: kv, defaultMode: 0440 }
   volumeClaimTemplates:
@@ -101,7 +103,18 @@ spec:
       spec:
         accessModes: [ReadWriteOnce]
         resources:
-          requests: { storage: 10Gi }
+          # For a store at its default limits. The README has the calculation.
+          requests: { storage: 30Gi }
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: kv-backups
+spec:
+  # Any node may write the next backup. Set `storageClassName` to a class that several hosts can mount.
+  accessModes: [ReadWriteMany]
+  resources:
+    requests: { storage: 60Gi }
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -1,8 +1,12 @@
 //! One node of a durable key-value store with encrypted traffic. README.md lists its settings.
 
 use std::process::ExitCode;
+use std::time::Duration;
 
-use quorate::cluster::{Cluster, Config, Error};
+use quorate::cluster::{Backups, Cluster, Config, Error};
+
+const BACKUP_INTERVAL: Duration = Duration::from_secs(3600);
+const BACKUPS_KEPT: usize = 24;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -13,7 +17,14 @@ async fn serve() -> Result<(), Error> {
         None => Config::from_env()?,
     };
     let cluster = Cluster::start(config).await?;
-    cluster.kv("kv").await?;
+    let kv = cluster.kv("kv").await?;
+    if let Some(directory) = std::env::var_os("KV_BACKUP_DIRECTORY") {
+        let backups = Backups::new(directory, BACKUP_INTERVAL)
+            .keep(BACKUPS_KEPT)
+            .with_timeout(BACKUP_INTERVAL)
+            .with_manifest();
+        cluster.schedule_backups(&kv, backups)?;
+    }
     cluster.run().await
 }
 

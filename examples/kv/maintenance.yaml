@@ -2,8 +2,9 @@
 apiVersion: v1
 kind: Pod
 metadata:
-  # It lacks the label `app: kv`, so that the seed does not list it.
   name: kv-0-maintenance
+  # With the nodes' label, the seed would list this pod.
+  labels: { app: kv-maintenance }
 spec:
   automountServiceAccountToken: false
   enableServiceLinks: false
@@ -25,10 +26,15 @@ spec:
         allowPrivilegeEscalation: false
         readOnlyRootFilesystem: true
         capabilities: { drop: [ALL] }
-      env:
-        - { name: QUORATE_SERVICE, value: kv }
       volumeMounts:
         - { name: data, mountPath: /data }
+        - { name: backups, mountPath: /backups }
+        # `quorate-admin verify` checks some files in a temporary copy.
+        - { name: temporary, mountPath: /tmp }
   volumes:
     - name: data
       persistentVolumeClaim: { claimName: data-kv-0 }
+    - name: backups
+      persistentVolumeClaim: { claimName: kv-backups }
+    - name: temporary
+      emptyDir: {}
