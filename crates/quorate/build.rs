@@ -22,8 +22,11 @@ fn main() -> Result<()> {
         let path = entry?.path();
         let Some(name) = path.file_name().and_then(|name| module_name(name.to_str()?)) else { continue };
         fs::write(out.join(format!("{name}.md")), convert(&read(&path)?)?)?;
+        // The tutorial's blocks are the files of one project, so none compiles alone. `tests/tutorial` tests them.
+        let condition = if name == "tutorial" { "not(doctest)" } else { "doc" };
         if name != "README" {
-            modules.push(format!("#[doc = include_str!(\"{name}.md\")] pub mod {name} {{}}\n"));
+            let page = format!("doc = include_str!(\"{name}.md\")");
+            modules.push(format!("#[cfg_attr({condition}, {page})] pub mod {name} {{}}\n"));
         }
     }
     modules.sort();
