@@ -1,0 +1,43 @@
+"""Finds the links and anchors of Markdown pages."""
+
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+TARGET = re.compile(r'(?:\]\(|^\[[^\]^]+\]: +|\b(?:src|href)=")([^\s)"]+)', re.M)
+CODE = re.compile(r"(`+)(?:[^\n]|\n(?!\n))+?\1")
+FENCED = re.compile(r"^ *```.*?^ *```$", re.M | re.S)
+# The target that the Rust side gives to a label whose file rustdoc does not render.
+REPOSITORY = "#repository"
+
+
+def prose(page: Path) -> str:
+    return FENCED.sub("", page.read_text())
+
+
+def without_code(text: str) -> str:
+    """Masks the code blocks and spans, keeping the offsets of the other text."""
+    for code in (FENCED, CODE):
+        text = code.sub(lambda found: "x" * len(found[0]), text)
+    return text
+
+
+def links(text: str) -> Iterator[re.Match[str]]:
+    """The first group of each match is a link's target."""
+    return TARGET.finditer(without_code(text))
+
+
+def targets(text: str) -> list[str]:
+    return [link[1] for link in links(text)]
+
+
+def anchors(page: Path) -> set[str]:
+    found: set[str] = set()
+    for heading in re.findall(r"^#+ (.+)$", prose(page), re.M):
+        slug = re.sub(r"\]\(.*?\)|[^\w -]", "", heading.lower()).replace(" ", "-")
+        anchor, repeats = slug, 0
+        while anchor in found:
+            repeats += 1
+            anchor = f"{slug}-{repeats}"
+        found.add(anchor)
+    return found
