@@ -3,7 +3,7 @@
 #[doc = include_str!("../docs/design.md")]
 pub mod design {}
 
-/// [runbook]: crate::manual::operations
+/// [runbook]: #repository
 /// [metrics and alerts]: #repository
 /// [access level]: #repository
 ///
@@ -12,7 +12,9 @@ pub mod design {}
 /// <style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>
 pub mod operations {}
 
-/// [`docs/guide/changing-types.md`]: crate::Kv::update
+/// [`docs/guide/changing-types.md`]: #repository
 ///
 #[doc = include_str!("../docs/semantics.md")]
+///
+/// <style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>
 pub mod semantics {}

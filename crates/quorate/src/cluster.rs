@@ -1,5 +1,5 @@
 //! [embedding]: manual::embedding
-//! [runbook]: crate::cluster
+//! [runbook]: #repository
 //! [status]: manual::status
 //! [metrics and alerts]: #repository
 //! [steps to grow or shrink]: #repository

@@ -26,7 +26,7 @@ pub mod consistency {}
 #[doc = include_str!("../docs/design.md")]
 pub mod design {}
 
-/// [runbook]: crate::manual::operations
+/// [runbook]: #repository
 /// [metrics and alerts]: #repository
 /// [design page]: crate::manual::design#damage-and-clocks
 /// [quorate-admin]: #repository

@@ -1,9 +1,11 @@
 //! Guides to reads, sessions, locks, large state and operations, and the design.
 
-/// [`docs/guide/changing-types.md`]: crate::manual::changing_the_state_machine
+/// [`docs/guide/changing-types.md`]: #repository
 /// [replace a disk]: crate::manual::operations#replace-a-disk
 ///
 #[doc = include_str!("../docs/changing-the-state-machine.md")]
+///
+/// <style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>
 pub mod changing_the_state_machine {}
 
 /// [clients]: crate::manual::clients
@@ -11,7 +13,7 @@ pub mod changing_the_state_machine {}
 #[doc = include_str!("../docs/change-feed.md")]
 pub mod change_feed {}
 
-/// [`docs/guide/changing-types.md`]: crate::manual::changing_the_state_machine
+/// [`docs/guide/changing-types.md`]: #repository
 /// [change feed]: crate::manual::change_feed
 /// [locks]: crate::manual::locks
 /// [reads]: crate::manual::reads
@@ -26,9 +28,11 @@ pub mod clients {}
 /// [operations]: crate::manual::operations
 /// [recover]: crate::manual::operations#recover-from-the-loss-of-a-majority
 /// [restart]: crate::manual::operations#restart-a-node
-/// [runbook]: crate::manual::operations
+/// [runbook]: #repository
 ///
 #[doc = include_str!("../docs/deployment.md")]
+///
+/// <style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>
 pub mod deployment {}
 
 /// [dispute]: crate::manual::repair#disputes
@@ -38,7 +42,7 @@ pub mod design {}
 
 /// [replace a disk]: crate::manual::operations#replace-a-disk
 /// [large state]: crate::manual::large_state
-/// [runbook]: crate::manual::operations
+/// [runbook]: #repository
 /// [check a node's files]: #repository
 /// [end a dispute]: #repository
 /// [design page]: crate::manual::design#comparisons-and-quarantine
@@ -66,7 +70,7 @@ pub mod locks {}
 /// [large state]: crate::manual::large_state
 /// [changing the state machine]: crate::manual::changing_the_state_machine
 /// [repair]: crate::manual::repair
-/// [runbook]: crate::manual::operations
+/// [runbook]: #repository
 /// [metrics and alerts]: #repository
 /// [task of the same name]: #repository
 /// [choose a copy by hand]: #repository

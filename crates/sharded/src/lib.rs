@@ -28,8 +28,8 @@ pub mod manual {
     #[doc = include_str!("../docs/design.md")]
     pub mod design {}
 
-    /// [`docs/guide/changing-types.md`]: quorate_raft::manual::changing_the_state_machine
-    /// [runbook]: crate::manual::operations
+    /// [`docs/guide/changing-types.md`]: #repository
+    /// [runbook]: #repository
     /// [metrics and alerts]: #repository
     /// [design page]: crate::manual::design#restores-and-recoveries
     /// [end a dispute]: #repository

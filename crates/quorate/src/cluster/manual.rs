@@ -32,7 +32,9 @@ pub mod resizing {}
 #[doc(hidden)]
 pub mod secrets {}
 
-/// [runbook]: crate::cluster
+/// [runbook]: #repository
 ///
 #[doc = include_str!("../../docs/status.md")]
+///
+/// <style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>
 pub mod status {}
