@@ -1,7 +1,7 @@
 //! Opens the database file, logs its repairs and watches its name.
 
 use std::fs::{self, File};
-use std::io::ErrorKind::{PermissionDenied, ReadOnlyFilesystem, ResourceBusy};
+use std::io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem, ResourceBusy};
 use std::io::{self, Read};
 use std::ops::Bound::Unbounded;
 use std::path::{Path, PathBuf};
@@ -25,7 +25,12 @@ impl Watched {
     pub(super) fn open(path: &Path, cache_bytes: usize) -> Result<(Database, Self), Error> {
         let open = || private().read(true).create(true).truncate(false).open(path);
         let mut file = open()?;
-        if file.metadata()?.len() == 0 {
+        let metadata = file.metadata()?;
+        // A device or a pipe has no length either, and must not be replaced.
+        if !metadata.is_file() {
+            return Err(io::Error::new(InvalidInput, "it is not a regular file").into());
+        }
+        if metadata.len() == 0 {
             match Self::create(file, path, cache_bytes) {
                 Ok(Some(created)) => return Ok(created),
                 // The file is a mount point, or its directory is not writable, so only a creation in place is possible.

@@ -188,3 +188,13 @@ fn an_interrupted_creation_leaves_new_storage() {
     drop(storage);
     assert_eq!(Redb::open(&path).unwrap().recover().unwrap().store, store);
 }
+
+#[test]
+#[cfg(unix)]
+fn a_special_file_is_refused_and_not_replaced() {
+    let directory = tempfile::tempdir().unwrap();
+    let pipe = directory.path().join("pipe");
+    assert!(std::process::Command::new("mkfifo").arg(&pipe).status().unwrap().success());
+    assert!(Redb::open(&pipe).is_err());
+    assert!(!fs::metadata(&pipe).unwrap().is_file());
+}
