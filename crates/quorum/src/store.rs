@@ -159,8 +159,8 @@ impl Store {
 /// The node is healthy once it has [caught up](Store::filled), while it is in the view and not rejected by all other
 /// members, and its storage responds within 5 s. Its clock must not be [too far ahead](Progress::clock_ahead)
 /// or [behind](Progress::clock_behind).
-/// A majority of the members must answer it, unless an operation has succeeded within 5 s, or its latest operation was at a level
-/// that needs no majority. Without a quorum, it also becomes unhealthy once its operations have only failed for 5 s.
+/// A majority of the members must answer it, unless an operation has succeeded within 5 s, or those that answer are enough for the
+/// level of its latest operation. Without a quorum, it also becomes unhealthy once its operations have only failed for 5 s.
 impl quorate_driver::Handle for Store {
     type Status = Status;
     type Event = Event;

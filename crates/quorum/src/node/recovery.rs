@@ -78,7 +78,8 @@ impl Node {
         let has_run_before = states.standing.is_some();
         // After a crash, or on a snapshot of a running node, the storage may lack its last commits. Other replicas may hold the dots, tags
         // and ballots of those commits, so the node continues under a new ID.
-        if has_run_before && !states.has_stopped_cleanly() {
+        let has_crashed = has_run_before && !states.has_stopped_cleanly();
+        if has_crashed {
             states.counters.next_incarnation(boot);
         }
         let store = recovered.store;
@@ -127,6 +128,9 @@ impl Node {
         node.peers.encoding.has_switched = states.has_switched;
         node.peers.has_features = states.has_features;
         node.peers.origin = states.origin;
+        if has_crashed {
+            node.peers.renew_reservation();
+        }
         node.transfer.lost = states.lost;
         node.is_joining = states.is_joining;
         if let Some(mut stored) = states.views {

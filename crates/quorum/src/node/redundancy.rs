@@ -7,6 +7,7 @@ use quorate_core::{NodeId, Time};
 use quorate_storage::internal::driver::stop_checks::Redundancy;
 
 use super::Node;
+use crate::types::level::Level;
 use crate::types::view::Member;
 
 impl Node {
@@ -24,9 +25,25 @@ impl Node {
         }
     }
 
-    /// Whether a majority of the members, this node included, answers.
-    pub(crate) fn reaches_majority(&self) -> bool {
-        self.is_majority(|node| !self.cx.is_unreachable(node))
+    /// Tells the node whether its storage has failed the driver's health check. An idle node has no other sign of a stalled disk.
+    pub(crate) fn report_storage(&mut self, is_stalled: bool) {
+        self.cx.backlog.is_stalled = is_stalled;
+    }
+
+    /// Whether the members that answer, this node included, are a majority or are enough for `level`.
+    pub(crate) fn reaches_enough(&self, level: Level) -> bool {
+        let answers = |node| !self.cx.is_unreachable(node);
+        if self.is_majority(answers) {
+            return true;
+        }
+        let zone = self.cx.zone();
+        let members = self.cx.view.members.iter().filter(|member| !level.is_local() || member.zone == zone);
+        let answering = members.clone().filter(|member| answers(member.node)).count();
+        match level {
+            Level::AtLeast(count) | Level::LocalAtLeast(count) => answering >= usize::from(count),
+            Level::LocalQuorum => answering > members.count() / 2,
+            Level::Quorum | Level::EachQuorum | Level::All => false,
+        }
     }
 
     fn is_majority(&self, counts: impl Fn(NodeId) -> bool) -> bool {

@@ -360,6 +360,8 @@ impl Host for StoreHost {
         if let Some(check) = self.health.due(cx.now()) {
             cx.submit(Job::Check(check));
         }
+        let is_stalled = self.health.responsive(cx.now()).is_err();
+        cx.core_mut().report_storage(is_stalled);
         self.poll_liveness(cx);
     }
 
@@ -424,7 +426,7 @@ impl Host for StoreHost {
 
 /// Why the node is unhealthy, for its clients, its peers and its operator alike.
 fn why_unfit(core: &Node, storage: &HealthChecks, outage: &Outage, now: Time) -> Option<&'static str> {
-    let lacks_quorum = || (outage.needs_majority(now) && !core.reaches_majority()).then_some(NO_QUORUM);
+    let lacks_quorum = || (!core.reaches_enough(outage.expected_level(now)?)).then_some(NO_QUORUM);
     storage.responsive(now).err().or_else(|| core.unfit()).or_else(lacks_quorum)
 }
 

@@ -11,8 +11,8 @@ use crate::types::operation::{Action, Failure};
 /// What the node's recent operations have needed and achieved.
 #[derive(Default)]
 pub(super) struct Outage {
-    /// Whether the latest operation was at a level that can be met without a majority.
-    is_weak: bool,
+    /// The consistency level of the latest operation.
+    level: Option<Level>,
     succeeded: Option<Time>,
     /// The failures for lack of replicas since then.
     failing: Option<Failing>,
@@ -26,13 +26,11 @@ struct Failing {
 
 impl Outage {
     pub(super) fn started(&mut self, action: &Action) {
-        self.is_weak = match action {
-            Action::Read { level } | Action::Put { level, .. } => {
-                !matches!(level, Level::Quorum | Level::EachQuorum | Level::All)
-            }
-            Action::PutSloppy { .. } => true,
-            Action::ReadRegister | Action::WriteRegister { .. } | Action::Change(_) => false,
-        };
+        self.level = Some(match action {
+            Action::Read { level } | Action::Put { level, .. } => *level,
+            Action::PutSloppy { sloppy, .. } => Level::AtLeast(sloppy.nodes),
+            Action::ReadRegister | Action::WriteRegister { .. } | Action::Change(_) => Level::QUORUM,
+        });
     }
 
     pub(super) fn finished(&mut self, failure: Option<&Failure>, now: Time) {
@@ -49,9 +47,12 @@ impl Outage {
         }
     }
 
-    /// Whether the next caller is expected to fail if no majority answers. That holds for a node that has had no operation, too.
-    pub(super) fn needs_majority(&self, now: Time) -> bool {
-        !self.is_weak && self.succeeded.is_none_or(|succeeded| now.since(succeeded) >= FAILING_MAX)
+    /// The level that the next caller is expected to need. `None` while operations succeed, which shows that enough replicas answer.
+    pub(super) fn expected_level(&self, now: Time) -> Option<Level> {
+        if self.succeeded.is_some_and(|succeeded| now.since(succeeded) < FAILING_MAX) {
+            return None;
+        }
+        Some(self.level.unwrap_or(Level::QUORUM))
     }
 
     /// Whether all operations have been failing for a while.

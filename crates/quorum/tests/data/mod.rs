@@ -8,8 +8,10 @@ mod compaction;
 mod counters;
 mod drain;
 mod expiry;
+mod health;
 mod ranges;
 mod sets;
+mod stalls;
 mod unwell;
 mod upgrade;
 
@@ -20,8 +22,9 @@ use std::time::Duration;
 use quorate_core::{ClusterId, NodeId, StoreId, Time};
 use quorate_quorum::client::Client;
 use quorate_quorum::keyspace::LastWriter;
-use quorate_quorum::{Config, Keyspace, KeyspaceId, Member, Start, Store, View};
+use quorate_quorum::{Config, Handle, Keyspace, KeyspaceId, Member, Start, Store, View};
 use quorate_storage::{SimulatedStorage, Storage};
+use quorate_transport::faulty::{Faults, Faulty};
 use quorate_transport::{MemoryNetwork, Transport};
 use tokio::time::{Instant, sleep};
 
@@ -79,6 +82,24 @@ impl Cluster {
         }
         cluster.ready().await;
         cluster
+    }
+
+    /// A cluster in which each message takes `delay`.
+    async fn with_delay(nodes: u64, delay: Duration) -> Self {
+        let mut cluster = Self::stopped(nodes);
+        let mut faults = Faults::default();
+        faults.delay = delay;
+        for node in 1..=nodes {
+            let transport = Faulty::new(Arc::new(cluster.network.join(NodeId::new(node))), node);
+            transport.set(faults);
+            cluster.start_on(Arc::new(transport), cluster.config(node, Start::Found)).await;
+        }
+        cluster.ready().await;
+        cluster
+    }
+
+    fn healthy(&self) -> Vec<bool> {
+        self.stores.values().map(|store| store.health().is_ok()).collect()
     }
 
     async fn ready(&self) {

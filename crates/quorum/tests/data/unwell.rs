@@ -1,8 +1,8 @@
 //! Nodes that are unwell but still answer.
 
 use quorate_core::Outcome;
+use quorate_quorum::Level;
 use quorate_quorum::keyspace::Context;
-use quorate_quorum::{Handle, Level};
 use quorate_storage::{Key, Write};
 
 use super::*;
@@ -22,7 +22,7 @@ impl Cluster {
         let recovered = disk.recover().unwrap();
         let mut batch =
             Vec::from_iter(recovered.states.into_iter().map(|(name, value)| Write::State { name, value }));
-        for keyspace in [VIEWS, CARTS, NOTES] {
+        for keyspace in [VIEWS, CARTS, NOTES, SESSIONS] {
             for (key, record) in disk.scan(keyspace, &[], usize::MAX).unwrap().records {
                 batch.push(Write::Record { key: Key::new(keyspace, key), record: Some(record) });
             }
@@ -30,6 +30,17 @@ impl Cluster {
         let mut copy = SimulatedStorage::new(recovered.store);
         copy.write(&batch).and_then(|()| copy.sync()).unwrap();
         copy
+    }
+
+    async fn restart_all_on(&mut self, disks: [(u64, SimulatedStorage); 3]) {
+        for node in 1..=3 {
+            self.stop(node).await;
+        }
+        self.disks = disks.into();
+        for node in 1..=3 {
+            self.start(node, Start::Join).await;
+        }
+        self.ready().await;
     }
 
     async fn write_each_type(&self, node: u64, value: &'static str, amount: i64) {
@@ -76,6 +87,33 @@ async fn a_fast_clock_that_starts_cut_off_stores_no_quorum_write_and_expires_not
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_fast_clock_that_knows_one_other_clock_hides_no_live_value() {
+    let mut cluster = Cluster::new(3).await;
+    cluster.sessions(1).put_with_ttl("ada", "session", 600 * SECOND).await.unwrap();
+    cluster.stop(2).await;
+    cluster.restart_with_lead(3, 3600 * SECOND).await;
+    sleep(3 * SECOND).await;
+    assert_eq!(cluster.healthy(), [true, false]);
+    assert_eq!(cluster.sessions(3).get("ada").await, Ok(Some("session".into())));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fast_clock_that_starts_cut_off_after_a_crash_reserves_no_timestamps() {
+    let mut cluster = Cluster::new(3).await;
+    let disk = cluster.snapshot(3);
+    cluster.network.isolate(NodeId::new(3));
+    cluster.stop(3).await;
+    cluster.disks.insert(3, disk);
+    cluster.leads.insert(3, 3600 * SECOND);
+    cluster.start(3, Start::Join).await;
+    sleep(3 * SECOND).await;
+    cluster.network.heal_all();
+    sleep(3 * SECOND).await;
+    cluster.restart_with_lead(3, Duration::ZERO).await;
+    cluster.sessions(3).put("ada", "session").await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_rare_caller_signs_in_although_its_seed_has_a_fast_clock() {
     let mut cluster = Cluster::new(3).await;
     cluster.restart_with_lead(1, 30 * SECOND).await;
@@ -95,20 +133,41 @@ async fn writes_after_a_loss_of_the_last_commits_use_no_dot_again() {
     let older = cluster.snapshot(1);
     cluster.write_each_type(1, "second", 10).await;
     let snapshots = [(1, older), (2, cluster.snapshot(2)), (3, cluster.snapshot(3))];
-    for node in 1..=3 {
-        cluster.stop(node).await;
-    }
-    cluster.disks = snapshots.into();
-    for node in 1..=3 {
-        cluster.start(node, Start::Join).await;
-    }
-    cluster.ready().await;
+    cluster.restart_all_on(snapshots).await;
     cluster.write_each_type(1, "third", 100).await;
 
     let store = cluster.store(2);
     assert_eq!(store.counter(VIEWS).unwrap().at(Level::ALL).get("key").await, Ok(111));
     assert_eq!(store.set(CARTS).unwrap().at(Level::ALL).get("key").await.unwrap().len(), 3);
     assert_eq!(store.causal(NOTES).unwrap().at(Level::ALL).get("key").await.unwrap().values.len(), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_value_is_not_damaged_by_the_loss_of_its_reservation() {
+    let mut cluster = Cluster::new(3).await;
+    sleep(5 * SECOND).await;
+    let older = cluster.snapshot(1);
+    cluster.sessions(1).put("ada", "session").await.unwrap();
+    let snapshots = [(1, older), (2, cluster.snapshot(2)), (3, cluster.snapshot(3))];
+    cluster.restart_all_on(snapshots).await;
+    converge().await;
+    assert_eq!(cluster.sessions(2).at(Level::ALL).get("ada").await, Ok(Some("session".into())));
+    assert_eq!(cluster.store(1).progress().damaged, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_from_a_shutdown_uses_no_dot_again() {
+    let mut cluster = Cluster::new(3).await;
+    cluster.write_each_type(1, "first", 1).await;
+    cluster.stop(1).await;
+    let older = cluster.snapshot(1);
+    cluster.start(1, Start::Join).await;
+    cluster.ready().await;
+    cluster.write_each_type(1, "second", 10).await;
+    let snapshots = [(1, older), (2, cluster.snapshot(2)), (3, cluster.snapshot(3))];
+    cluster.restart_all_on(snapshots).await;
+    cluster.write_each_type(1, "third", 100).await;
+    assert_eq!(cluster.store(2).counter(VIEWS).unwrap().at(Level::ALL).get("key").await, Ok(111));
 }
 
 #[tokio::test(start_paused = true)]
@@ -143,6 +202,23 @@ async fn any_live_replica_frees_an_expired_value() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_replica_that_has_joined_frees_expired_values() {
+    let mut cluster = Cluster::new(3).await;
+    for key in 0..12 {
+        cluster.sessions(1).put_with_ttl(key.to_string(), vec![7; 10_000], 10 * SECOND).await.unwrap();
+    }
+    cluster.start(4, Start::Join).await;
+    cluster.store(1).replace_node(3, 4).await.unwrap();
+    for node in 1..=3 {
+        cluster.stop(node).await;
+        cluster.disks.remove(&node);
+    }
+    assert!(cluster.stored_bytes(SESSIONS) > 100_000);
+    sleep(25 * SECOND).await;
+    assert!(cluster.stored_bytes(SESSIONS) < 10_000);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_field_shows_the_later_of_two_concurrent_values() {
     let cluster = Cluster::new(3).await;
     let orders = |node| cluster.store(node).map(ORDERS).unwrap().at(Level::ONE);
@@ -157,6 +233,23 @@ async fn a_field_shows_the_later_of_two_concurrent_values() {
         let order = orders(3).at(Level::ALL).get(key).await.unwrap();
         assert_eq!(order.get_all("address").len(), 2);
         assert_eq!(order.get("address").unwrap(), "new");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_field_from_a_fast_clock_loses_to_a_later_one() {
+    for nodes in [2, 3] {
+        let mut cluster = Cluster::new(nodes).await;
+        cluster.restart_with_lead(2, 3600 * SECOND).await;
+        let orders = |node| cluster.store(node).map(ORDERS).unwrap().at(Level::ONE);
+        sleep(3 * SECOND).await;
+        cluster.network.isolate(NodeId::new(2));
+        orders(2).insert("ada", "address", "old").await.unwrap();
+        sleep(2 * SECOND).await;
+        orders(1).insert("ada", "address", "new").await.unwrap();
+        cluster.network.heal_all();
+        let order = orders(1).at(Level::ALL).get("ada").await.unwrap();
+        assert_eq!(order.get("address").unwrap(), "new", "{nodes} nodes");
     }
 }
 
@@ -191,6 +284,27 @@ async fn an_idle_node_without_a_quorum_is_unhealthy_and_stores_no_quorum_write()
     cluster.sessions(3).put("ada", "session").await.unwrap();
     sleep(SECOND / 2).await;
     assert_eq!(cluster.store(3).health(), Ok(()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn contending_clients_lose_no_change() {
+    let cluster = Cluster::with_delay(3, Duration::from_millis(10)).await;
+    let mut clients = tokio::task::JoinSet::new();
+    for client in 0..20 {
+        let locks = cluster.store(1 + client % 3).consensus_named("locks").unwrap();
+        clients.spawn(async move {
+            loop {
+                let seen = locks.get("count").await.unwrap();
+                let longer = vec![0; seen.as_ref().map_or(0, |seen| seen.len()) + 1];
+                if locks.compare_and_set("count", seen, Some(longer.into())).await.unwrap().applied {
+                    break;
+                }
+            }
+        });
+    }
+    clients.join_all().await;
+    let count = cluster.store(1).consensus_named("locks").unwrap().get("count").await.unwrap();
+    assert_eq!(count.unwrap().len(), 20);
 }
 
 #[tokio::test(start_paused = true)]

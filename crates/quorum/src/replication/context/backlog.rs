@@ -13,6 +13,8 @@ pub(crate) struct Backlog {
     loads_since: Time,
     /// The same for writes; `None` while all are durable.
     writes_since: Option<Time>,
+    /// Whether the driver's health check of the storage is overdue.
+    pub(crate) is_stalled: bool,
 }
 
 impl Backlog {
@@ -42,10 +44,10 @@ impl Backlog {
 }
 
 impl Ctx {
-    /// Whether no read, or no write, has ended for as long as a coordinator waits before it asks again.
+    /// Whether no read, or no write, has ended for as long as a coordinator waits before it asks again, or the node reports a stalled disk.
     pub(crate) fn is_storage_overdue(&self) -> bool {
         let is_overdue = |since: Time| self.now.since(since) >= self.config.resend_after;
-        let Backlog { loads, loads_since, writes_since } = self.backlog;
-        (loads > 0 && is_overdue(loads_since)) || writes_since.is_some_and(is_overdue)
+        let Backlog { loads, loads_since, writes_since, is_stalled } = self.backlog;
+        is_stalled || (loads > 0 && is_overdue(loads_since)) || writes_since.is_some_and(is_overdue)
     }
 }

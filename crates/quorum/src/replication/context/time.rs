@@ -85,7 +85,7 @@ impl Ctx {
     }
 
     /// This node's wall clock, unless most members' clocks are more than `drift_max` ahead of it, or most are that far behind.
-    /// Then it is the median of the known clocks.
+    /// Then it is the median of the known clocks. A node that has confirmed that it is ahead also gives way to half of them.
     pub(crate) fn majority_wall(&self) -> Option<Time> {
         let own = self.clock.time(self.now)?;
         let peers = self.peers().into_iter().filter_map(|peer| self.peer_wall(peer));
@@ -93,7 +93,8 @@ impl Ctx {
         walls.sort_unstable();
         let lower_median = walls[(walls.len() - 1) / 2];
         let upper_median = walls[walls.len() / 2];
-        if own + self.config.drift_max < lower_median {
+        let is_ahead = matches!(self.clock_check, ClockCheck::Ahead(_)) && own > lower_median;
+        if is_ahead || own + self.config.drift_max < lower_median {
             Some(lower_median)
         } else if own > upper_median + self.config.drift_max {
             Some(upper_median)

@@ -29,6 +29,8 @@ pub(super) struct Drift {
     hellos_ahead: BTreeMap<NodeId, u32>,
     /// How far this node is behind most members, if that is more than `drift_max`.
     lag: Option<Duration>,
+    /// Whether a crash may have lost the last reservation of timestamps, and no new one has been requested.
+    needs_reservation: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -52,6 +54,12 @@ impl Peers {
 
     pub(crate) fn clock_behind(&self) -> Option<Duration> {
         self.drift.lag
+    }
+
+    /// Reserves timestamps up to the present, once the clock is known to be right. A timestamp of this node that exceeds its reservation
+    /// counts as one from a wrong clock, so the records of a lost reservation would be damaged on this replica.
+    pub(crate) fn renew_reservation(&mut self) {
+        self.drift.needs_reservation = true;
     }
 
     /// Notes the wall clock in a peer's hello.
@@ -88,6 +96,9 @@ impl Peers {
     /// Call it when a clock has been read or reported, and when the start has ended.
     pub(crate) fn update_clock_check(&mut self, cx: &mut Ctx) {
         let check = self.clock_check(cx);
+        if check == ClockCheck::Agrees && std::mem::take(&mut self.drift.needs_reservation) {
+            cx.clock.catch_up();
+        }
         if check == ClockCheck::Pending && cx.clock_check != ClockCheck::Pending {
             // Writes wait for the comparison.
             self.drift.check_at = cx.now;
