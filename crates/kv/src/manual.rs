@@ -13,6 +13,7 @@ pub mod design {}
 pub mod operations {}
 
 /// [`docs/guide/changing-types.md`]: #repository
+/// [reading]: #repository
 ///
 #[doc = include_str!("../docs/semantics.md")]
 ///

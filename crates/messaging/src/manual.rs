@@ -1,5 +1,7 @@
 //! Operations, design and NATS JetStream.
 
+/// [limits]: crate::manual::jetstream#limits
+///
 #[doc = include_str!("../docs/design.md")]
 pub mod design {}
 

@@ -5,6 +5,7 @@ pub mod design {}
 
 /// [alerts]: #repository
 /// [tell clusters apart]: crate::manual::design#cluster-identity
+/// [any replica]: #repository
 ///
 #[doc = include_str!("../docs/operations.md")]
 ///

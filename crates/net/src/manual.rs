@@ -9,6 +9,7 @@ pub mod format {}
 /// [metrics and alerts]: #repository
 /// [access level]: #repository
 /// [rotation]: #repository
+/// [trust model]: #repository
 ///
 #[cfg_attr(feature = "tls", doc = include_str!("../docs/operations.md"))]
 #[cfg_attr(

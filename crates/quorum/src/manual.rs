@@ -22,14 +22,21 @@ pub mod consistency {}
 
 /// [cannot be detected]: crate::manual::operations#what-cannot-be-detected
 /// [command that gives them up]: crate::manual::operations#remove-dead-nodes
+/// [glossary]: #repository
+/// [follows `size`]: #repository
+/// [operating a leaderless store]: crate::manual::operations#corrupt-records-and-wrong-clocks
 ///
 #[doc = include_str!("../docs/design.md")]
+///
+/// <style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>
 pub mod design {}
 
 /// [runbook]: #repository
 /// [metrics and alerts]: #repository
 /// [design page]: crate::manual::design#damage-and-clocks
 /// [quorate-admin]: #repository
+/// [roll back]: #repository
+/// [the same rules as in raft]: #repository
 ///
 #[cfg_attr(any(not(doctest), all(feature = "driver", feature = "redb")), doc = include_str!("../docs/operations.md"))]
 ///

@@ -27,7 +27,6 @@ pub mod clients {}
 
 /// [operations]: crate::manual::operations
 /// [recover]: crate::manual::operations#recover-from-the-loss-of-a-majority
-/// [restart]: crate::manual::operations#restart-a-node
 /// [runbook]: #repository
 ///
 #[doc = include_str!("../docs/deployment.md")]
@@ -36,8 +35,12 @@ pub mod clients {}
 pub mod deployment {}
 
 /// [dispute]: crate::manual::repair#disputes
+/// [glossary]: #repository
+/// [final error]: crate::manual::clients#outcomes
 ///
 #[doc = include_str!("../docs/design.md")]
+///
+/// <style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>
 pub mod design {}
 
 /// [replace a disk]: crate::manual::operations#replace-a-disk
@@ -68,12 +71,12 @@ pub mod locks {}
 
 /// [deployment]: crate::manual::deployment
 /// [large state]: crate::manual::large_state
-/// [changing the state machine]: crate::manual::changing_the_state_machine
 /// [repair]: crate::manual::repair
 /// [runbook]: #repository
 /// [metrics and alerts]: #repository
 /// [task of the same name]: #repository
 /// [choose a copy by hand]: #repository
+/// [any replica]: #repository
 ///
 #[doc = include_str!("../docs/operations.md")]
 ///

@@ -36,6 +36,8 @@ pub mod manual {
     /// [acts sooner]: crate::manual::design#following-a-clusters-size
     /// [access level]: #repository
     /// [finding a server]: #repository
+    /// [dispute]: #repository
+    /// [any replica]: #repository
     ///
     #[doc = include_str!("../docs/operations.md")]
     ///

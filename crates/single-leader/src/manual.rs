@@ -5,6 +5,7 @@ pub mod design {}
 
 /// [alerts]: #repository
 /// [repairs itself]: crate::manual::design#rollback-and-state-transfer
+/// [any replica]: #repository
 ///
 #[doc = include_str!("../docs/operations.md")]
 ///

@@ -117,7 +117,7 @@ impl fmt::Debug for Backups {
 
 impl Cluster {
     /// Backs up all services, as a [job](Self::start_job) in `store`. Call it once on each node, after the
-    /// services have started. The [manual](super::manual::embedding#schedule-backups) describes the files and the metrics.
+    /// services have started. The [manual](super::manual::embedding#schedule-backups) has an example with an upload.
     ///
     /// ```
     /// use std::time::Duration;

@@ -5,11 +5,11 @@
 pub mod deleting {}
 
 /// [writing a transport]: #repository
-/// [age of the newest backup]: #repository
 /// [running a cluster]: crate::cluster
 /// [distributed rate limits]: #repository
 /// [changing your types]: #repository
 /// [deletes a service]: #repository
+/// [schedule backups]: #repository
 ///
 // The page's examples use a store and the test cluster.
 #[cfg_attr(
