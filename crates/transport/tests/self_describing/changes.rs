@@ -219,3 +219,20 @@ fn a_unit_inside_some_is_not_none() {
     round_trip((Some(Marker), Some(serde_json::Value::Null), None::<serde_json::Value>));
     round_trip(Buffered::Options { unit: Some(()), nested: Some(Ok(None)) });
 }
+
+#[test]
+fn a_newtype_does_not_read_the_struct_that_has_replaced_it_as_defaults() {
+    #[derive(Serialize, Deserialize, Debug)]
+    struct Settings {
+        theme: Option<u8>,
+    }
+    #[derive(Deserialize, Debug)]
+    struct Old(#[expect(dead_code, reason = "it never decodes")] Settings);
+    #[derive(Serialize)]
+    struct New {
+        #[serde(rename = "(newtype)")]
+        settings: Settings,
+        writes: u8,
+    }
+    refused::<Old>(&New { settings: Settings { theme: Some(1) }, writes: 2 }, "(newtype)");
+}

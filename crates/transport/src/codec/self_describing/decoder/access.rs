@@ -73,6 +73,8 @@ pub(super) struct Named<'a, 'de> {
     is_newtype: bool,
     /// Whether it was stored as a map, as a struct with `flatten` also is.
     is_map: bool,
+    /// Whether the type has ignored a stored `(newtype)` field.
+    has_ignored_content: bool,
     has_known_field: bool,
 }
 
@@ -81,19 +83,33 @@ impl<'a, 'de> Named<'a, 'de> {
     pub(super) fn new(decoder: &'a mut Decoder<'de>, name: &'static str) -> Self {
         let mut items = Items { decoder, ended: false, key: "" };
         let is_map = !items.decoder.reader.is_at_name() && !items.has_ended();
-        Self { items, name, is_newtype: false, is_map, has_known_field: false }
+        Self { items, name, is_newtype: false, is_map, has_ignored_content: false, has_known_field: false }
     }
 
     /// A struct whose only field is the next value. It is not closed.
     pub(super) fn newtype(decoder: &'a mut Decoder<'de>) -> Self {
         let items = Items { decoder, ended: false, key: NEWTYPE };
-        Self { items, name: "", is_newtype: true, is_map: false, has_known_field: false }
+        Self {
+            items,
+            name: "",
+            is_newtype: true,
+            is_map: false,
+            has_ignored_content: false,
+            has_known_field: false,
+        }
     }
 
     /// A struct without fields, which lets a unit variant gain fields with defaults. It is not closed.
     fn empty(decoder: &'a mut Decoder<'de>) -> Self {
         let items = Items { decoder, ended: true, key: "" };
-        Self { items, name: "", is_newtype: false, is_map: false, has_known_field: false }
+        Self {
+            items,
+            name: "",
+            is_newtype: false,
+            is_map: false,
+            has_ignored_content: false,
+            has_known_field: false,
+        }
     }
 
     /// Moves to the next field, and returns whether there is one.
@@ -118,6 +134,7 @@ impl<'a, 'de> Named<'a, 'de> {
             decoder.depth.leave(is_decoded.into());
             return;
         }
+        self.has_ignored_content |= decoder.ignored.is_some() && *key == NEWTYPE;
         match decoder.ignored.take() {
             Some(true) => decoder.is_doubtful |= decoder.dropped.note_in(Some(self.name), key),
             Some(false) => decoder.is_doubtful |= !decoder.dropped.schema.declares(Some(self.name), key),
@@ -127,8 +144,12 @@ impl<'a, 'de> Named<'a, 'de> {
 
     /// The type has this many `fields`.
     pub(super) fn close<T>(self, fields: usize, result: &mut Result<T>) {
-        if self.is_map && !self.has_known_field && fields > 0 && result.is_ok() {
-            *result = Err(Error::new(MAP_AS_STRUCT));
+        if !self.has_known_field && fields > 0 && result.is_ok() {
+            if self.is_map {
+                *result = Err(Error::new(MAP_AS_STRUCT));
+            } else if self.has_ignored_content {
+                *result = Err(Error::new(STRUCT_AS_CONTENT));
+            }
         }
         self.items.close(result);
     }
@@ -136,6 +157,8 @@ impl<'a, 'de> Named<'a, 'de> {
 
 const MAP_AS_STRUCT: &str = "the stored value is a map, but the type is now a struct with none of its keys; if a newtype has \
                              become a struct, give its content's field `#[serde(rename = \"(newtype)\")]`";
+const STRUCT_AS_CONTENT: &str =
+    "the stored value is a struct with a `(newtype)` field, but the type has none of its fields";
 
 impl<'de> MapAccess<'de> for Named<'_, 'de> {
     type Error = Error;
