@@ -55,8 +55,8 @@ impl Kv {
     /// - A field stays at its place: in the struct under the same field, map key and variant. It also stays if you replace that struct.
     /// - An item of a list or set keeps its fields if that item is unchanged.
     /// - If `change` deletes a struct and adds none, the struct's fields are deleted too.
-    /// - Otherwise the field has no place, and the call fails. Examples are a changed item of a list, a struct that has moved, and a
-    ///   change to another variant.
+    /// - Otherwise the field has no place, and the call fails. Examples are a changed item of a list, a struct that has moved, a
+    ///   change to another variant, and a change to or from a default struct that `skip_serializing_if` leaves out.
     ///
     /// The call also fails if one struct has a field that `T` lacks and lacks a field that `T` writes, because that looks like a rename.
     ///

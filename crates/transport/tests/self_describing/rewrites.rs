@@ -1,9 +1,10 @@
 //! A value is changed by a type that lacks some of its fields.
 
+use std::cell::RefCell;
 use std::collections::{BTreeSet, HashSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use quorate_core::Schema;
+use quorate_core::{Rng, Schema};
 use serde_json::{Value, json};
 
 use super::*;
@@ -414,6 +415,127 @@ fn a_large_map_keeps_the_fields_of_each_value() {
     };
     let change = |it: &mut std::collections::HashMap<String, Item>| it.get_mut("0").unwrap().id = 2;
     assert_eq!(rewrite(&map(1), change), Ok(json!(map(2))));
+}
+
+#[derive(Serialize, Deserialize)]
+struct Profile {
+    logins: u8,
+    #[serde(default, skip_serializing_if = "is_default")]
+    theme: Item,
+}
+
+fn is_default(item: &Item) -> bool {
+    *item == Item::default()
+}
+
+#[test]
+fn a_struct_that_is_skipped_at_its_default_keeps_its_fields() {
+    let profile = |logins| json!({ "logins": logins, "theme": item(0, 7) });
+    assert_eq!(rewrite(&profile(1), |it: &mut Profile| it.logins = 2), Ok(profile(2)));
+}
+
+#[test]
+fn a_skipped_struct_does_not_lose_its_fields_when_it_is_set() {
+    let stored = json!({ "logins": 1, "theme": item(0, 7) });
+    assert_refused(rewrite(&stored, |it: &mut Profile| it.theme.id = 2), "new");
+}
+
+#[test]
+fn a_struct_that_is_reset_to_its_default_is_not_deleted() {
+    let stored = json!({ "logins": 1, "theme": item(2, 7) });
+    assert_refused(rewrite(&stored, |it: &mut Profile| it.theme.id = 0), "new");
+}
+
+#[test]
+fn a_skipped_option_or_collection_is_deleted() {
+    #[derive(Serialize, Deserialize)]
+    struct Sparse {
+        id: u8,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        one: Option<Item>,
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        named: BTreeMap<String, Item>,
+    }
+    let stored = json!({ "id": 0, "one": item(1, 7), "named": { "a": item(2, 8) }, "new": 9 });
+    let clear = |it: &mut Sparse| *it = Sparse { id: 0, one: None, named: BTreeMap::new() };
+    assert_eq!(rewrite(&stored, clear), Ok(item(0, 9)));
+}
+
+#[test]
+fn the_last_value_of_a_map_can_be_deleted_although_it_has_an_empty_map() {
+    #[derive(Serialize, Deserialize)]
+    struct Labelled {
+        labels: BTreeMap<String, String>,
+    }
+    let stored = json!({ "a": { "labels": {}, "new": 7 } });
+    assert_eq!(rewrite(&stored, BTreeMap::<String, Labelled>::clear), Ok(json!({})));
+}
+
+/// A hash set or map that is written as a plain list. Each decoding gives it another order.
+#[derive(Deserialize)]
+struct Shuffled<T>(Vec<T>);
+
+impl<T: Serialize> Serialize for Shuffled<T> {
+    fn serialize<S: serde::Serializer>(&self, output: S) -> Result<S::Ok, S::Error> {
+        thread_local! {
+            static RNG: RefCell<Rng> = RefCell::new(Rng::from_seed(1));
+        }
+        let mut items = Vec::from_iter(&self.0);
+        items.sort_by_cached_key(|_| RNG.with_borrow_mut(|rng| rng.range(0..u64::MAX)));
+        items.serialize(output)
+    }
+}
+
+#[test]
+fn a_list_in_hash_order_hides_no_field() {
+    type Value = (Item, Shuffled<(u8, String)>, Shuffled<u16>);
+    let stored = (item(1, 7), [(1, "a"), (2, "b"), (3, "c")], vec![1_u16, 300]);
+    for _ in 0..32 {
+        assert_eq!(rewrite(&stored, |it: &mut Value| it.0.id = 2).unwrap()[0], item(2, 7));
+    }
+}
+
+#[test]
+fn no_other_item_is_deleted_from_a_list_in_hash_order() {
+    let stored = Vec::from_iter((0..4).map(|id| item(id, id)));
+    for _ in 0..32 {
+        let written = rewrite(&stored, |it: &mut Shuffled<Item>| _ = it.0.remove(0));
+        let Ok(written) = written else {
+            assert_refused(written, "new");
+            continue;
+        };
+        let mut items: Vec<Value> = serde_json::from_value(written).unwrap();
+        items.sort_by_key(|item| item["id"].as_u64());
+        assert_eq!(items, stored[1..]);
+    }
+}
+
+#[test]
+fn a_value_that_the_type_replaces_by_a_default_is_kept() {
+    #[derive(Serialize, Deserialize)]
+    struct Tolerant {
+        id: u8,
+        #[serde(deserialize_with = "or_zero")]
+        new: u8,
+    }
+    fn or_zero<'de, D: serde::Deserializer<'de>>(input: D) -> Result<u8, D::Error> {
+        #[derive(Deserialize)]
+        #[serde(untagged)]
+        enum Any {
+            Number(u8),
+            Other(serde::de::IgnoredAny),
+        }
+        Ok(if let Any::Number(number) = Any::deserialize(input)? { number } else { 0 })
+    }
+    let stored = |id| json!({ "id": id, "new": "text" });
+    assert_eq!(rewrite(&stored(1), |it: &mut Tolerant| it.id = 2), Ok(stored(2)));
+}
+
+#[test]
+fn a_declared_field_is_dropped_from_a_skipped_struct() {
+    let stored = json!({ "logins": 1, "theme": { "id": 0, "gone": 7 } });
+    let written = rewrite_under(Schema::exact().removed(&["gone"]), &stored, |_: &mut Profile| {});
+    assert_eq!(as_json(&written.unwrap()), json!({ "logins": 1 }));
 }
 
 proptest! {

@@ -3,6 +3,7 @@
 //! - A field goes back into the struct at the same place: under the same field, map key, variant and position in a tuple.
 //! - The items of a list have no place, so an item keeps its fields if it is unchanged.
 //! - A deleted struct takes its fields along. If the change also adds a struct, that may be the same one, so the fields have no place.
+//! - A struct that `skip_serializing_if` leaves out is not deleted. It keeps its fields while it is unchanged.
 //! - A struct has moved if it is gone from its place, and an equal one has appeared at another. Its fields then have no place either.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -69,7 +70,7 @@ impl<'a> Carry<'_, 'a> {
             (Content::Map(entries), Content::Map(base), Content::Map(new))
                 if is_same_struct(baseline.inner(), changed) && is_newtype(entries) == is_newtype(base) =>
             {
-                Content::Map(self.entries(entries, base, new)?)
+                Content::Map(self.entries(entries, base, new, changed.struct_name())?)
             }
             (_, Content::Variant(base), Content::Variant(new)) if base.key.hash == new.key.hash => {
                 let variant =
@@ -99,11 +100,13 @@ impl<'a> Carry<'_, 'a> {
         Ok(Node { content, ..*changed })
     }
 
+    /// `owner` is the name of the struct that has these fields. A plain map has none.
     fn entries(
         &self,
         stored: &[Entry<'a>],
         baseline: &[Entry<'a>],
         changed: &[Entry<'a>],
+        owner: Option<&str>,
     ) -> Placed<'a, Vec<Entry<'a>>> {
         let mut stored_only = by_key(stored);
         let baseline = by_key(baseline);
@@ -112,18 +115,25 @@ impl<'a> Carry<'_, 'a> {
             let key = entry.key.hash;
             let value = match (stored_only.remove(&key), baseline.get(&key)) {
                 (Some(stored), Some(base)) => self.value(&stored.value, &base.value, &entry.value)?,
+                // The baseline has skipped this value, so nothing shows how the change relates to it.
+                (Some(stored), None) if !self.unread.has(&stored.value) => {
+                    self.require_no_unread_field(&stored.value)?;
+                    entry.value.clone()
+                }
                 _ => entry.value.clone(),
             };
             entries.push(Entry { key: entry.key.clone(), value });
         }
         for entry in stored.iter().filter(|entry| stored_only.contains_key(&entry.key.hash)) {
-            if let Some(base) = baseline.get(&entry.key.hash) {
-                self.delete(&entry.value, &base.value)?;
-            } else if self.unread.has(&entry.value) {
-                entries.push(entry.clone());
-            } else if let Some(field) = self.unread.first_in(&entry.value) {
-                // The type has read this entry, and writes it under another name.
-                return Err(field);
+            match baseline.get(&entry.key.hash) {
+                // Unlike an `Option` or a collection, a skipped struct still exists.
+                Some(base) if owner.is_some() && base.value.struct_name().is_some() => {
+                    self.require_no_unread_field(&entry.value)?;
+                }
+                Some(base) => self.delete(&entry.value, &base.value)?,
+                // The type ignores or skips this entry. If it writes the entry under another name, the result fails its check.
+                None if self.unread.first_in(&entry.value).is_some() => entries.push(entry.clone()),
+                None => {}
             }
         }
         Ok(entries)
@@ -172,6 +182,10 @@ impl<'a> Carry<'_, 'a> {
         let Some(field) = self.unread.first_in(stored) else { return Ok(()) };
         let has_moved = baseline.find(&mut |part| self.arrivals.has(part).then_some(())).is_some();
         if has_moved || self.arrivals.has_new_place { Err(field) } else { Ok(()) }
+    }
+
+    fn require_no_unread_field(&self, stored: &Node<'a>) -> Placed<'a, ()> {
+        self.unread.first_in(stored).map_or(Ok(()), Err)
     }
 
     /// The hash of a stored value without its unread fields.
@@ -247,7 +261,11 @@ impl Arrivals {
 
     /// Whether a struct of the baseline is at another place after the change.
     fn has(&self, baseline: &Node<'_>) -> bool {
-        self.hashes.contains(&baseline.inner().hash)
+        let baseline = baseline.inner();
+        // An empty map has nothing that could move, and equals each map that the change has emptied.
+        let is_empty = matches!(&baseline.content, Content::Map(entries) if entries.is_empty());
+        let is_empty_map = is_empty && baseline.struct_name().is_none();
+        !is_empty_map && self.hashes.contains(&baseline.hash)
     }
 }
 

@@ -231,9 +231,16 @@ impl Reference<'_, '_> {
         if found.hash == self.value.hash {
             return true;
         }
+        // A hash map or set may be written as a plain list, which has another order after each decoding.
+        let found = found.in_any_order();
+        let value = self.value.clone().in_any_order();
+        if found.hash == value.hash {
+            return true;
+        }
         // A default may be a random ID or the time, which differs in each decoding.
         let Some(again) = (self.reencode)(self.source) else { return false };
-        Node::parse(&again.bytes, &again.notes).is_ok_and(|again| agrees(&found, self.value, &again))
+        Node::parse(&again.bytes, &again.notes)
+            .is_ok_and(|again| agrees(&found, &value, &again.in_any_order()))
     }
 }
 

@@ -113,6 +113,36 @@ impl<'a> Node<'a> {
         }
     }
 
+    /// The same value, with hashes that ignore the order of each list too.
+    pub(super) fn in_any_order(mut self) -> Self {
+        self.forget_order();
+        self
+    }
+
+    fn forget_order(&mut self) {
+        match &mut self.content {
+            Content::Some(inner) => inner.forget_order(),
+            Content::Variant(variant) => variant.value.forget_order(),
+            Content::Sequence(items) => {
+                for item in items {
+                    item.forget_order();
+                }
+            }
+            Content::Map(entries) => {
+                for entry in entries {
+                    entry.value.forget_order();
+                }
+            }
+            Content::Encoded(_) => {}
+            Content::Scalar(_) | Content::Name(_) => return,
+        }
+        self.hash = match self.content {
+            _ if matches!(self.note, Some(Note::Tuple)) => hash(&self.content, self.note),
+            Content::Encoded(numbers) => hash_of_byte_counts(numbers),
+            _ => hash(&self.content, Some(&Note::Set)),
+        };
+    }
+
     pub(super) fn to_bytes(&self) -> Vec<u8> {
         let mut writer = Writer::new();
         self.write(&mut writer);
@@ -244,6 +274,15 @@ fn hash(content: &Content<'_>, note: Option<&Note>) -> u128 {
 /// A hash of two hashes, which depends on their order.
 fn chain(first: u128, second: u128) -> u128 {
     xxh3_128([first.to_le_bytes(), second.to_le_bytes()].as_flattened())
+}
+
+/// The numbers of a run have one width, so their order does not change how often each byte occurs.
+fn hash_of_byte_counts(bytes: &[u8]) -> u128 {
+    let mut counts = [0_u64; 256];
+    for byte in bytes {
+        counts[usize::from(*byte)] += 1;
+    }
+    xxh3_128(counts.map(u64::to_le_bytes).as_flattened())
 }
 
 fn hash_of_scalar(token: Token<'_>) -> u128 {
