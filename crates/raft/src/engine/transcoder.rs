@@ -9,12 +9,12 @@
 
 use bytes::Bytes;
 use quorate_core::Schema;
-use quorate_core::schema::{Dropped, is_permutation};
+use quorate_core::schema::Dropped;
 
 use super::applier::caught;
 use super::consensus::State;
 use super::stamped::{application_command, with_application_command};
-use super::vocabularies::mark_as_newer;
+use super::vocabularies::{is_same_command, mark_as_newer};
 use crate::types::entry::ENTRY_OVERHEAD_BYTES;
 use crate::types::envelope::Transcoded;
 use crate::types::state_machine::Transcode;
@@ -55,9 +55,12 @@ impl Transcoder {
         match self.read_as_logged(command) {
             Ok(applied) => {
                 // The original has a mark, unless its encoding has no room for one.
-                let applied = mark_as_newer(with_application_command(result, &applied));
+                let is_identical = mark_as_newer(with_application_command(result, &applied)) == original;
                 // Each decoding gives a `HashMap` another order.
-                Ok(!is_permutation(&applied, original))
+                let is_reordered = || {
+                    application_command(original).is_some_and(|proposed| is_same_command(proposed, &applied))
+                };
+                Ok(!is_identical && !is_reordered())
             }
             Err(cause) => {
                 Err(format!("their program turns it into a command that this program cannot read ({cause})"))

@@ -378,6 +378,12 @@ fn marked(command: &[u8]) -> Option<Vec<u8>> {
     quorate_transport::SelfDescribing::mark_as_newer(command)
 }
 
+/// Whether two commands differ at most in a mark and in the order of their collections.
+#[cfg(feature = "typed")]
+pub(super) fn is_same_command(one: &[u8], other: &[u8]) -> bool {
+    quorate_transport::SelfDescribing::is_same_in_any_order(one, other)
+}
+
 // Only typed commands have names.
 #[cfg(not(feature = "typed"))]
 fn misfits(_: &[u8], _: &[Shape]) -> BTreeSet<Misfit> {
@@ -387,4 +393,9 @@ fn misfits(_: &[u8], _: &[Shape]) -> BTreeSet<Misfit> {
 #[cfg(not(feature = "typed"))]
 fn marked(_: &[u8]) -> Option<Vec<u8>> {
     None
+}
+
+#[cfg(not(feature = "typed"))]
+pub(super) fn is_same_command(one: &[u8], other: &[u8]) -> bool {
+    one == other
 }

@@ -40,6 +40,10 @@ type NewTill = Till<New, 1>;
 
 trait Priced: Serialize + DeserializeOwned + Send + 'static {
     fn price(&self) -> u64;
+
+    fn required_version(&self) -> u32 {
+        0
+    }
 }
 
 impl<C, const VERSION: u32> Default for Till<C, VERSION> {
@@ -53,6 +57,10 @@ impl<C: Priced, const VERSION: u32> SerdeStateMachine for Till<C, VERSION> {
     type Response = u64;
     const APPLICATION_VERSION: u32 = VERSION;
     const SCHEMA: Schema = Schema::exact();
+
+    fn required_version(command: &C) -> u32 {
+        command.required_version()
+    }
 
     fn apply(&mut self, command: C, _: &ApplyContext) -> u64 {
         self.total += command.price();
@@ -156,6 +164,11 @@ impl Priced for Old {
 impl Priced for New {
     fn price(&self) -> u64 {
         if let Self::Buy { price, coupon, .. } = self { price - coupon.unwrap_or(0) } else { 0 }
+    }
+
+    /// Only a coupon for the whole price has one.
+    fn required_version(&self) -> u32 {
+        matches!(self, Self::Buy { price, coupon, .. } if *coupon == Some(*price)).into()
     }
 }
 
@@ -432,16 +445,22 @@ async fn replicas_stay_equal_through_leader_changes_and_partitions() {
     }
 }
 
-/// Gives a node's hellos the format of release 0.1.4.
-struct ReleasedLinks(MemoryLinks);
+/// Passes each control message that a node sends through `edit`.
+struct EditedLinks {
+    links: MemoryLinks,
+    edit: Edit,
+}
 
-impl Links for ReleasedLinks {
+/// Gets the receiver, and the message from the byte of its kind on.
+type Edit = fn(NodeId, &mut [u8]);
+
+impl Links for EditedLinks {
     fn start(&self, inbox: Inbox) -> Result<(), StartError> {
-        self.0.start(inbox)
+        self.links.start(inbox)
     }
 
     fn send(&self, to: NodeId, message: Message) {
-        self.0.send(to, message);
+        self.links.send(to, message);
     }
 
     fn supports_envelopes(&self) -> bool {
@@ -453,32 +472,52 @@ impl Links for ReleasedLinks {
             let mut bytes = wire::encode_envelope(&envelope).0.to_vec();
             let has_receiver = bytes[11] == 1;
             let kind_at = if has_receiver { 74 } else { 58 };
-            assert_ne!(bytes[kind_at], 42, "that release was asked to transcode");
-            if matches!(bytes[kind_at], 1 | 11) {
-                assert_eq!(bytes[kind_at + 2], 5);
-                bytes[kind_at + 2] = 4;
-            }
+            (self.edit)(to, &mut bytes[kind_at..]);
             envelope = wire::decode_envelope(bytes.into()).unwrap();
         }
-        self.0.send_envelope(to, envelope)
+        self.links.send_envelope(to, envelope)
     }
 
     fn stop(&self) {
-        self.0.stop();
+        self.links.stop();
     }
+}
+
+fn forbid_transcoding(_: NodeId, message: &mut [u8]) {
+    assert_ne!(message[0], 42, "a step of a transcoding was sent");
+}
+
+/// Gives a hello the format of release 0.1.4.
+fn as_released(to: NodeId, message: &mut [u8]) {
+    forbid_transcoding(to, message);
+    if matches!(message[0], 1 | 11) {
+        assert_eq!(message[2], 5);
+        message[2] = 4;
+    }
+}
+
+/// Restarts a node with [`EditedLinks`]. No version is committed.
+async fn restart_edited<T: SerdeStateMachine + Default>(
+    group: &mut Group<OldTill>,
+    id: u64,
+    edit: Edit,
+) -> Node<T> {
+    group.stop(id).await;
+    let mut config = Config::new(id);
+    config.manual_version_commit = true;
+    let links = Arc::new(EditedLinks { links: group.hub.links(id), edit });
+    let draws = Draws { boot: BootId::new(1000 + id), seed: id };
+    let node = Node::start_with(config, open(&group.disks[&id]), T::default(), links, draws).await.unwrap();
+    ready(&node).await;
+    node
 }
 
 #[tokio::test(start_paused = true)]
 async fn members_of_release_0_1_4_get_the_comparison_of_names() {
     let (mut group, canary) = with_canary(3).await;
     for id in 1..=2 {
-        group.stop(id).await;
-        let links = Arc::new(ReleasedLinks(group.hub.links(id)));
-        let draws = Draws { boot: BootId::new(1000 + id), seed: id };
-        let node =
-            Node::start_with(Config::new(id), open(&group.disks[&id]), OldTill::default(), links, draws);
-        group.nodes.insert(id, node.await.unwrap());
-        ready(&group[id]).await;
+        let node = restart_edited(&mut group, id, as_released).await;
+        group.nodes.insert(id, node);
     }
     assert_refused(canary.propose(New::Tip { cents: 5 }).await, "`amount`", &[1, 2]);
     assert_eq!(canary.propose(New::Buy { price: 1, note: None, coupon: None }).await, Ok(1));
@@ -518,7 +557,8 @@ async fn a_newer_client_gets_the_same_result_from_each_server() {
         let transport = Arc::new(network.join((100 + leader).into()));
         let client = Client::<NewTill>::connect(transport, ADDRESSES[leader as usize - 1]).unwrap();
         assert_eq!(client.propose(COUPON).await.unwrap(), 10 * leader);
-        for (command, cause) in [(HELD, "`Held`"), (New::Tip { cents: 5 }, "`amount`")] {
+        let free = New::Buy { price: 10, note: None, coupon: Some(10) };
+        for (command, cause) in [(HELD, "`Held`"), (New::Tip { cents: 5 }, "`amount`"), (free, "version 1")] {
             let error = client.propose(command).await.unwrap_err();
             assert_eq!(error.outcome(), Outcome::NotDone);
             assert!(error.to_string().contains(cause), "{error}");

@@ -31,6 +31,8 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use self::census::{Census, Emptiness};
 use self::decoder::Decoded;
 use self::encoder::Noted;
+use self::notes::Notes;
+use self::tree::Node;
 use super::{Bincode, Codec, CodecError};
 use crate::Scratch;
 
@@ -238,6 +240,17 @@ impl SelfDescribing {
     #[doc(hidden)]
     pub fn mark_as_newer(bytes: &[u8]) -> Option<Vec<u8>> {
         token::mark(bytes)
+    }
+
+    /// Whether two encodings differ at most in a mark and in the order of their collections. Both must have been decoded or encoded before.
+    #[doc(hidden)]
+    pub fn is_same_in_any_order(one: &[u8], other: &[u8]) -> bool {
+        if !Self::has_prefix(one) || !Self::has_prefix(other) {
+            return one == other;
+        }
+        let no_notes = Notes::new();
+        let hash = |bytes| Node::parse(bytes, &no_notes).ok().map(|value| value.in_any_order().hash);
+        hash(one) == hash(other)
     }
 
     /// The fields and variants that `T` can decode.

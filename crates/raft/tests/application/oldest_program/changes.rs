@@ -67,6 +67,9 @@ mod old {
         },
         Either(Either),
         Orders(Vec<Order>),
+        Ship {
+            note: Option<String>,
+        },
     }
 
     #[derive(Serialize, Deserialize)]
@@ -119,6 +122,10 @@ mod new {
         },
         Either(Either),
         Orders(Vec<Order>),
+        Ship {
+            #[serde(skip_serializing_if = "Option::is_none")]
+            note: Option<String>,
+        },
     }
 
     #[derive(Default, Serialize, Deserialize)]
@@ -193,6 +200,35 @@ async fn a_field_that_is_added_inside_flatten_passes() {
 #[tokio::test(start_paused = true)]
 async fn a_field_that_is_added_inside_untagged_passes() {
     assert_passes(new::Command::Either(new::Either::Item(new::Item::default()))).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_field_that_is_now_skipped_passes() {
+    assert_passes(new::Command::Ship { note: None }).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_oldest_program_with_a_lenient_schema_is_asked_too() {
+    #[derive(Default, Serialize, Deserialize)]
+    struct LenientShop {
+        count: u64,
+    }
+    impl SerdeStateMachine for LenientShop {
+        type Command = old::Command;
+        type Response = ();
+
+        fn apply(&mut self, _: old::Command, _: &ApplyContext) {
+            self.count += 1;
+        }
+    }
+    let mut group = Group::new(|_| {}, |_| LenientShop::default()).await;
+    let canary = upgrade::<NewShop>(&mut group, 3).await;
+    let error = canary.propose(new::Command::Limit(None)).await.unwrap_err();
+    assert!(matches!(error, ProposeError::Incompatible { .. }), "{error}");
+    let item = new::Item { shelf: Some(1), ..Default::default() };
+    assert_eq!(canary.propose(new::Command::Flat { item }).await, Ok(1));
+    assert_eq!(group[2].read(|shop| shop.count).await, Ok(1));
+    assert!(group[2].dropped_fields().is_empty());
 }
 
 #[tokio::test(start_paused = true)]

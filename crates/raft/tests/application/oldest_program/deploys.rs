@@ -6,18 +6,14 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_raft::client::{Client, Server, ServerConfig};
-use quorate_raft::engine::Envelope;
-use quorate_raft::{
-    BootId, Change, Config, Draws, Handle, Inbox, Links, MemoryLinks, Message, Node, NodeId, Outcome,
-    StartError, wire,
-};
+use quorate_raft::{Change, Config, Handle, Node, NodeId, Outcome};
 use quorate_transport::{Faults, Faulty, MemoryNetwork};
 use quorate_wal::SimulatedDisk;
 use tokio::time::{Instant, sleep};
 
 use super::{
-    ADDRESSES, COUPON, HELD, New, NewTill, Old, OldTill, Priced, ReleasedLinks, Till, assert_refused,
-    assert_totals, pass, ready, until, upgrade, with_canary,
+    ADDRESSES, COUPON, HELD, New, NewTill, Old, OldTill, Priced, Till, as_released, assert_refused,
+    assert_totals, forbid_transcoding, pass, ready, restart_edited, until, upgrade, with_canary,
 };
 use crate::group::{Group, open};
 
@@ -275,73 +271,109 @@ async fn a_member_that_is_rolled_back_reads_the_commands_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn equal_versions_send_as_many_messages_before_their_commit_as_after_it() {
-    let mut group = Group::new(|config| config.manual_version_commit = true, |_| OldTill::default()).await;
+async fn equal_versions_transcode_nothing_before_their_commit() {
+    let mut group = Group::new(|_| {}, |_| OldTill::default()).await;
     let mut new = Vec::new();
     for id in 1..=3 {
-        new.push(upgrade::<NewTill>(&mut group, id).await);
+        new.push(restart_edited::<NewTill>(&mut group, id, forbid_transcoding).await);
     }
-    let messages = async || {
-        pass(2).await;
-        let before = group.hub.sent();
-        for node in &new {
-            node.propose(PLAIN).await.unwrap();
-        }
-        group.hub.sent() - before
-    };
-    let uncommitted = messages().await;
-    new[0].commit_version(1).await.unwrap();
-    assert_eq!(messages().await, uncommitted);
+    for (node, total) in new.iter().zip([7, 14, 21]) {
+        assert_eq!(node.propose(COUPON).await, Ok(total));
+        assert_eq!(node.status().application_version, 0);
+    }
 }
 
-/// Drops the messages that release 0.1.4 refuses, if they go to node 1.
-struct RefusingLinks(MemoryLinks);
-
-impl Links for RefusingLinks {
-    fn start(&self, inbox: Inbox) -> Result<(), StartError> {
-        self.0.start(inbox)
+#[tokio::test(start_paused = true)]
+async fn a_group_that_has_slept_asks_its_oldest_member() {
+    let mut group = Group::new(|config| config.sleep_after = Some(ms(300)), |_| OldTill::default()).await;
+    let new = [upgrade::<NewTill>(&mut group, 2).await, upgrade(&mut group, 3).await];
+    new[0].transfer_leadership(2).await.unwrap();
+    for node in &new {
+        pass(10).await;
+        let before = group.hub.sent();
+        pass(2).await;
+        assert_eq!(group.hub.sent(), before, "the group is awake");
+        assert_refused(node.propose(HELD).await, "`Held`", &[1]);
     }
+}
 
-    fn send(&self, to: NodeId, message: Message) {
-        self.0.send(to, message);
-    }
+#[tokio::test(start_paused = true)]
+async fn the_only_oldest_member_is_asked_across_a_quick_restart() {
+    let site = Site::new();
+    let (old, new) = site.with_one_old().await;
+    site.stop(old).await;
+    let restart = async {
+        sleep(ms(300)).await;
+        site.start::<Old, 0>(1).await
+    };
+    let (on_leader, on_follower, old) =
+        tokio::join!(new[0].node.propose(HELD), new[1].node.propose(HELD), restart);
+    assert_refused(on_leader, "`Held`", &[1]);
+    assert_refused(on_follower, "`Held`", &[1]);
+    assert_eq!(old.node.read(|till| till.total).await, Ok(0));
+}
 
-    fn supports_envelopes(&self) -> bool {
-        true
-    }
+#[tokio::test(start_paused = true)]
+async fn a_command_outlasts_the_loss_of_the_leader_that_should_transcode_it() {
+    let (group, canary) = with_canary(1).await;
+    assert_eq!(canary.propose(COUPON).await, Ok(10));
+    group.hub.isolate(1);
+    assert_eq!(canary.propose(COUPON).await, Ok(20));
+    group.hub.heal();
+    assert_totals(&group, &canary, 20).await;
+}
 
-    fn send_envelope(&self, to: NodeId, envelope: Envelope) -> Result<(), Box<Envelope>> {
-        if to == NodeId::new(1) && envelope.message().is_none() {
-            let bytes = wire::encode_envelope(&envelope).0;
-            let has_receiver = bytes[11] == 1;
-            if bytes[if has_receiver { 74 } else { 58 }] == 42 {
-                return Ok(());
-            }
-        }
-        self.0.send_envelope(to, envelope)
-    }
+#[tokio::test(start_paused = true)]
+async fn a_leader_transfer_during_the_last_restart_fails_no_command() {
+    let site = Site::new();
+    let (old, new) = site.with_one_old().await;
+    site.stop(old).await;
+    let transfer = async {
+        sleep(ms(10)).await;
+        new[0].node.transfer_leadership(3).await
+    };
+    let (first, second, moved) =
+        tokio::join!(new[0].node.propose(PLAIN), new[1].node.propose(PLAIN), transfer);
+    moved.unwrap();
+    assert_eq!(first.unwrap() + second.unwrap(), 3);
+}
 
-    fn stop(&self) {
-        self.0.stop();
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_asks_a_distant_oldest_member() {
+    let site = Site::new();
+    let (old, new) = site.with_one_old().await;
+    old.transport.set(delayed(200));
+    pass(1).await;
+    new[0].node.transfer_leadership(3).await.unwrap();
+    let (on_follower, on_leader) = tokio::join!(new[0].node.propose(HELD), new[1].node.propose(HELD));
+    assert_refused(on_follower, "`Held`", &[1]);
+    assert_refused(on_leader, "`Held`", &[1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_canary_keeps_up_with_a_large_batch_over_a_long_round_trip() {
+    let site = Site::new();
+    let (old, new) = site.with_one_old().await;
+    old.transport.set(delayed(80));
+    let calls = async |number: u64| {
+        sleep(ms(number)).await;
+        new[1].node.propose(COUPON).await.unwrap()
+    };
+    assert_eq!(join_all((0..400).map(calls)).await.into_iter().max(), Some(4000));
+}
+
+/// Node 1 runs release 0.1.4, which takes a later hello for its own format.
+fn as_released_at_node_1(to: NodeId, message: &mut [u8]) {
+    if to == NodeId::new(1) {
+        as_released(to, message);
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_transcoded_command_reaches_a_new_leader_of_release_0_1_4() {
     let mut group = Group::new(|_| {}, |_| OldTill::default()).await;
-    let draws = |id| Draws { boot: BootId::new(1000 + id), seed: id };
-    group.stop(1).await;
-    let links = Arc::new(ReleasedLinks(group.hub.links(1)));
-    let released =
-        Node::start_with(Config::new(1), open(&group.disks[&1]), OldTill::default(), links, draws(1));
-    let released = released.await.unwrap();
-    ready(&released).await;
-    group.stop(3).await;
-    let links = Arc::new(RefusingLinks(group.hub.links(3)));
-    let canary =
-        Node::start_with(Config::new(3), open(&group.disks[&3]), NewTill::default(), links, draws(3));
-    let canary = canary.await.unwrap();
-    ready(&canary).await;
+    let _released = restart_edited::<OldTill>(&mut group, 1, as_released).await;
+    let canary = restart_edited::<NewTill>(&mut group, 3, as_released_at_node_1).await;
     canary.transfer_leadership(3).await.unwrap();
     pass(1).await;
 
