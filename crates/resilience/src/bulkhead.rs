@@ -34,7 +34,7 @@ use quorate_core::Time;
 
 pub use self::config::BulkheadConfig;
 pub use self::entering::Entering;
-pub use self::line::BulkheadLine as QueuedBulkhead;
+pub use self::line::QueuedBulkhead;
 pub use self::permit::BulkheadPermit;
 use self::reservation::Reservation;
 use self::waiters::Waiters;
@@ -451,6 +451,6 @@ impl fmt::Debug for Bulkhead {
     }
 }
 
-/// Superseded by [`QueuedBulkhead`], which is the same type.
-///
-pub use self::line::BulkheadLine;
+// The name of earlier releases.
+#[doc(hidden)]
+pub use self::line::QueuedBulkhead as BulkheadLine;

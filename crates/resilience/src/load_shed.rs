@@ -32,7 +32,7 @@ use quorate_core::Time;
 pub use self::codel::{Codel, CodelConfig};
 pub use self::dagor::{Dagor, DagorConfig};
 #[doc(alias("load shedding"))]
-pub use self::line::ShedLine as LoadShedder;
+pub use self::line::LoadShedder;
 use crate::lists::{List, Lists};
 use crate::{ConfigError, Priority, Rejected, RejectedBy};
 
@@ -270,6 +270,6 @@ impl<T> fmt::Debug for ShedQueue<T> {
     }
 }
 
-/// Superseded by [`LoadShedder`], which is the same type.
-///
-pub use self::line::ShedLine;
+// The name of earlier releases.
+#[doc(hidden)]
+pub use self::line::LoadShedder as ShedLine;

@@ -12,9 +12,10 @@ use quorate_core::Time;
 use quorate_resilience::{
     AdaptiveLimiter, Admission, AdmissionConfig, Breaker, BreakerConfig, BudgetConfig, Bulkhead,
     BulkheadConfig, Clock, Dagor, DagorConfig, FairQueue, FairQueueConfig, Gradient, GradientConfig,
-    HedgeConfig, HedgePolicy, KeyedLimiter, ManualClock, MinRtt, MinRttConfig, Pipeline, Priority, Quantile,
-    Quota, Rate, RateLimiter, RetryBudget, RetryConfig, RetryPolicy, SharedThrottle, ShedLine, ShedQueue,
-    ShedQueueConfig, SlidingCounter, SlidingLog, Stages, Throttle, Timer, Vegas, VegasConfig, Window,
+    HedgeConfig, HedgePolicy, KeyedLimiter, LoadShedder, ManualClock, MinRtt, MinRttConfig, Pipeline,
+    Priority, Quantile, Quota, Rate, RateLimiter, RetryBudget, RetryConfig, RetryPolicy, SharedThrottle,
+    ShedQueue, ShedQueueConfig, SlidingCounter, SlidingLog, Stages, Throttle, Timer, Vegas, VegasConfig,
+    Window,
 };
 
 fn allocated(mut run: impl FnMut(u64)) -> u64 {
@@ -193,7 +194,7 @@ impl Timer for Told {
 #[test]
 fn a_queued_call_does_not_allocate() {
     let clock = Told(Arc::default());
-    let line = Arc::new(ShedLine::new(1, ShedQueueConfig::default()).expect("in range"));
+    let line = Arc::new(LoadShedder::new(1, ShedQueueConfig::default()).expect("in range"));
     let quota = Quota::per_second(1_000, 1).expect("the quota is right");
     let throttle = SharedThrottle::new(clock.clone(), quota, FairQueueConfig::default()).expect("in range");
     let woken = Arc::new(Woken::default());

@@ -10,7 +10,7 @@ use quorate_resilience::{
     Admission, AdmissionConfig, AdmissionRule, Breaker, BreakerConfig, BudgetConfig, Bulkhead,
     BulkheadConfig, Caller, Clock, Codel, CodelConfig, CubicRate, Dagor, DagorConfig, Deadline, Failure,
     FairQueueConfig, Health, HealthConfig, HedgeConfig, HedgePolicy, Hint, KeyedLimiter, LastGood,
-    ManualClock, Pipeline, Priority, Quota, RateLimiter, RetryBudget, RetryConfig, RetryPolicy, ShedLine,
+    LoadShedder, ManualClock, Pipeline, Priority, Quota, RateLimiter, RetryBudget, RetryConfig, RetryPolicy,
     ShedQueue, ShedQueueConfig, SlidingCounter, SlidingLog, Stages, Throttle, TokenBudget, TokenConfig,
     Window,
 };
@@ -214,7 +214,7 @@ proptest! {
         let retry = RetryPolicy::new(config).expect("it is right").with_budget(Arc::new(tokens));
         let config = BulkheadConfig { limit: 1, ..BulkheadConfig::default() };
         let bulkhead = Arc::new(Bulkhead::new(config).expect("it is right"));
-        let line = Arc::new(ShedLine::new(1, ShedQueueConfig::default()).expect("it is right"));
+        let line = Arc::new(LoadShedder::new(1, ShedQueueConfig::default()).expect("it is right"));
         let stages = Stages::new().timeout(Duration::MAX).retry(retry).bulkhead_line(bulkhead.clone());
         let policy = Pipeline::new("test", clock.clone(), stages.shedding(line.clone())).expect("it makes sense");
         for now in &moments {

@@ -11,8 +11,8 @@ use crate::fixture::{SECOND, budget, clock, millis, not_done, pipeline, poll, re
 use quorate_core::Outcome;
 use quorate_resilience::{
     Breaker, BreakerConfig, Bulkhead, BulkheadConfig, Caller, Clock, CubicLimiter, Deadline, Failure,
-    FairQueueConfig, HedgeConfig, HedgePolicy, ManualClock, PacedLimiter, Pipeline, Priority, Quota,
-    RateLimiter, RejectedBy, SharedThrottle, ShedLine, ShedQueueConfig, StageError, Stages, Verdict,
+    FairQueueConfig, HedgeConfig, HedgePolicy, LoadShedder, ManualClock, PacedLimiter, Pipeline, Priority,
+    Quota, RateLimiter, RejectedBy, SharedThrottle, ShedQueueConfig, StageError, Stages, Verdict,
 };
 
 fn bulkhead(limit: u32, queue: usize) -> Arc<Bulkhead> {
@@ -26,9 +26,9 @@ fn throttle(clock: &ManualClock) -> Arc<SharedThrottle<ManualClock>> {
     Arc::new(SharedThrottle::new(clock.clone(), quota, bounds).expect("the bounds are right"))
 }
 
-fn shed_line(at_once: u32) -> Arc<ShedLine> {
+fn shed_line(at_once: u32) -> Arc<LoadShedder> {
     let config = ShedQueueConfig { capacity: 3, ..ShedQueueConfig::default() };
-    Arc::new(ShedLine::new(at_once, config).expect("the configuration is right"))
+    Arc::new(LoadShedder::new(at_once, config).expect("the configuration is right"))
 }
 
 /// Calls that are polled only when woken, so that a missed wake-up hangs the test.

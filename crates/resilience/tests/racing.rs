@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::fixture::{SECOND, budget, clock, millis, pipeline, retries, run, taking};
 use quorate_core::Outcome;
 use quorate_resilience::{
-    Clock, EventKind, Failure, HedgeConfig, HedgePolicy, Hint, ManualClock, NoRetry, Recorder, ShedLine,
+    Clock, EventKind, Failure, HedgeConfig, HedgePolicy, Hint, LoadShedder, ManualClock, NoRetry, Recorder,
     ShedQueueConfig, Stages, Timer, Verdict,
 };
 
@@ -39,7 +39,7 @@ fn as_many_calls_are_hedged_as_the_quantile_says() {
 #[test]
 fn a_hedge_pushes_nobody_out_of_a_queue() {
     let clock = clock();
-    let line = ShedLine::new(2, ShedQueueConfig { capacity: 1, ..ShedQueueConfig::default() });
+    let line = LoadShedder::new(2, ShedQueueConfig { capacity: 1, ..ShedQueueConfig::default() });
     let line = Arc::new(line.expect("it is right"));
     let config = HedgeConfig { most: millis(10), ..HedgeConfig::default() };
     let stages = || Stages::new().idempotent().timeout(SECOND);

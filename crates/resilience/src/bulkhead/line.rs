@@ -92,11 +92,11 @@ impl Bulkhead {
 /// assert_eq!((first?, second?), (1, 0));
 /// # Ok(()) }
 /// ```
-#[doc(alias("wait queue"))]
+#[doc(alias("wait queue", "BulkheadLine"))]
 #[derive(Clone)]
-pub struct BulkheadLine(Arc<Bulkhead>);
+pub struct QueuedBulkhead(Arc<Bulkhead>);
 
-impl BulkheadLine {
+impl QueuedBulkhead {
     /// Creates a stage that waits for permits of `bulkhead`.
     pub fn new(bulkhead: Arc<Bulkhead>) -> Self {
         Self(bulkhead)
@@ -104,7 +104,7 @@ impl BulkheadLine {
 }
 
 /// [`Caller::tenant`] is the partition index. An out-of-range index selects the last partition.
-impl Gate for BulkheadLine {
+impl Gate for QueuedBulkhead {
     fn enter(&self, now: Time) -> Result<Pass, Rejected> {
         self.enter_for(now, &Caller::default())
     }
@@ -167,9 +167,9 @@ fn split_ticket(ticket: u64) -> (u32, usize) {
     (ticket as u32, (ticket >> 32) as usize)
 }
 
-impl fmt::Debug for BulkheadLine {
+impl fmt::Debug for QueuedBulkhead {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let waiting = self.0.word.load(Ordering::Relaxed) & super::WAITING != 0;
-        write!(f, "BulkheadLine({:?}, {})", self.0, if waiting { "some wait" } else { "nobody waits" })
+        write!(f, "QueuedBulkhead({:?}, {})", self.0, if waiting { "some wait" } else { "nobody waits" })
     }
 }

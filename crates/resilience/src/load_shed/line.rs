@@ -39,8 +39,8 @@ use crate::{Caller, ConfigError, Ended, Gate, Pass, Quantile, Rate, Rejected, Re
 /// # Cost
 ///
 /// 16 KiB plus the queue. Entering, polling and leaving each take a short lock.
-#[doc(alias("load shedding", "load_shedding", "LoadShed"))]
-pub struct ShedLine {
+#[doc(alias("load shedding", "load_shedding", "LoadShed", "ShedLine"))]
+pub struct LoadShedder {
     shared: Mutex<Shared>,
     service_time: Quantile,
 }
@@ -57,7 +57,7 @@ struct Shared {
     at_once: u32,
 }
 
-impl ShedLine {
+impl LoadShedder {
     /// Creates a stage that runs up to `at_once` calls concurrently, at least 1.
     ///
     /// # Errors
@@ -172,7 +172,7 @@ impl Shared {
     }
 }
 
-impl Gate for ShedLine {
+impl Gate for LoadShedder {
     fn enter(&self, now: Time) -> Result<Pass, Rejected> {
         self.enter_for(now, &Caller::default())
     }
@@ -246,9 +246,9 @@ impl Gate for ShedLine {
     }
 }
 
-impl fmt::Debug for ShedLine {
+impl fmt::Debug for LoadShedder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let shared = hold(&self.shared);
-        write!(f, "ShedLine({} of {}, {:?})", shared.running, shared.at_once, shared.queue)
+        write!(f, "LoadShedder({} of {}, {:?})", shared.running, shared.at_once, shared.queue)
     }
 }

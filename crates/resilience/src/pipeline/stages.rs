@@ -8,8 +8,8 @@ use thiserror::Error;
 
 use super::Gate;
 use crate::{
-    AdaptiveLimiter, AdaptiveTimeout, Breaker, Bulkhead, BulkheadLine, CubicLimiter, HedgePolicy, LimitLaw,
-    Observer, PacedLimiter, RateLimiter, RetryPolicy, SharedThrottle, ShedLine, Timer,
+    AdaptiveLimiter, AdaptiveTimeout, Breaker, Bulkhead, CubicLimiter, HedgePolicy, LimitLaw, LoadShedder,
+    Observer, PacedLimiter, QueuedBulkhead, RateLimiter, RetryPolicy, SharedThrottle, Timer,
 };
 
 /// A builder for the policies of a [`Pipeline`](crate::Pipeline), listed outermost first.
@@ -173,7 +173,7 @@ impl Stages {
     /// Adds a fixed concurrency limit that queues excess calls.
     #[must_use]
     pub fn queued_bulkhead(self, bulkhead: Arc<Bulkhead>) -> Self {
-        self.gate("bulkhead line", Arc::new(BulkheadLine::new(bulkhead)))
+        self.gate("bulkhead line", Arc::new(QueuedBulkhead::new(bulkhead)))
     }
 
     /// Adds a fixed concurrency limit that queues excess calls.
@@ -192,7 +192,7 @@ impl Stages {
 
     /// Adds a fixed concurrency limit with a load-shedding queue.
     #[must_use]
-    pub fn shedding(self, line: Arc<ShedLine>) -> Self {
+    pub fn shedding(self, line: Arc<LoadShedder>) -> Self {
         self.gate("shedding", line)
     }
 

@@ -5,7 +5,7 @@ use axum::{Router, routing::any};
 use http::{Request, Response};
 use quorate_resilience::http_middleware::{LoadShedLayer, RateLimitLayer};
 use quorate_resilience::{
-    AdaptiveLimiter, Aimd, AimdConfig, Breaker, BreakerConfig, Clock, Quota, ShedLine, ShedQueueConfig,
+    AdaptiveLimiter, Aimd, AimdConfig, Breaker, BreakerConfig, Clock, LoadShedder, Quota, ShedQueueConfig,
     Stages, TokioClock,
 };
 use tokio::time::{sleep, timeout};
@@ -40,7 +40,7 @@ async fn a_cancelled_request_frees_its_slot() {
 
 #[tokio::test(start_paused = true)]
 async fn stages_can_queue_and_time_out() {
-    let queue = Arc::new(ShedLine::new(1, ShedQueueConfig::default()).unwrap());
+    let queue = Arc::new(LoadShedder::new(1, ShedQueueConfig::default()).unwrap());
     let queued = app(LoadShedLayer::with_stages(Stages::new().shedding(queue)).unwrap());
     let (one, two) = tokio::join!(send(&queued, Request::get("/")), send(&queued, Request::get("/")));
     assert_eq!([one.status(), two.status()], [200, 200]);

@@ -8,7 +8,7 @@ use http_body_util::BodyExt;
 use quorate_resilience::http_middleware::{ByStatus, LoadShedLayer};
 use quorate_resilience::{
     AdaptiveLimiter, Aimd, AimdConfig, Breaker, BreakerConfig, Bulkhead, BulkheadConfig, Clock, HedgeConfig,
-    HedgePolicy, Pipeline, PipelineLayer, ShedLine, ShedQueueConfig, Stages, TokioClock,
+    HedgePolicy, LoadShedder, Pipeline, PipelineLayer, ShedQueueConfig, Stages, TokioClock,
 };
 use tokio::time::sleep;
 use tower::{ServiceBuilder, ServiceExt};
@@ -44,7 +44,7 @@ async fn each_concurrency_limit_counts_an_open_body() {
     for stages in [
         timed().bulkhead(bulkhead(1)),
         timed().bulkhead_line(bulkhead(1)),
-        timed().shedding(Arc::new(ShedLine::new(1, ShedQueueConfig::default()).unwrap())),
+        timed().shedding(Arc::new(LoadShedder::new(1, ShedQueueConfig::default()).unwrap())),
         timed().adaptive_limiter(adaptive(AimdConfig { initial: 1, most: 1, ..AimdConfig::default() })),
     ] {
         let app = app(stages.clone());
@@ -66,7 +66,7 @@ async fn each_concurrency_limit_counts_an_open_body() {
 async fn a_slow_reader_is_not_server_latency() {
     let limiter = adaptive(AimdConfig::default());
     let breaker = Arc::new(Breaker::new(BreakerConfig::default()).unwrap());
-    let queue = Arc::new(ShedLine::new(1, ShedQueueConfig::default()).unwrap());
+    let queue = Arc::new(LoadShedder::new(1, ShedQueueConfig::default()).unwrap());
     let app = app(Stages::new()
         .timeout(SECOND)
         .shedding(queue)
