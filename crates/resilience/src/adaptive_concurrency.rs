@@ -40,8 +40,10 @@ pub use self::law::LimitSample;
 pub use self::min_rtt::{MinRtt, MinRttConfig};
 pub use self::permit::AdaptivePermit;
 pub use self::vegas::{Vegas, VegasConfig};
+use crate::caller::Priority;
+use crate::error::{Rejected, RejectedBy};
+use crate::rate::Rate;
 use crate::sync::{AtomicU32, AtomicU64, Mutex, Ordering, SpinBackoff, hold, try_hold};
-use crate::{Priority, Rate, Rejected, RejectedBy};
 
 /// An adaptive concurrency limiter: it adjusts the allowed number of in-flight calls from latency and drops.
 ///

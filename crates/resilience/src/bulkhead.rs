@@ -38,8 +38,11 @@ pub use self::line::QueuedBulkhead;
 pub use self::permit::BulkheadPermit;
 use self::reservation::Reservation;
 use self::waiters::Waiters;
+use crate::caller::Caller;
+use crate::clock::Timer;
+use crate::error::{ConfigError, Rejected, RejectedBy};
 use crate::sync::{AtomicU32, AtomicU64, CachePadded, Mutex, Ordering, SpinBackoff, hold};
-use crate::{Caller, ConfigError, Deadline, Rejected, RejectedBy, Timer};
+use crate::timeout::Deadline;
 
 /// A bulkhead (Nygard, 2007): a fixed concurrency limit that bounds the resources one dependency or tenant can hold.
 ///

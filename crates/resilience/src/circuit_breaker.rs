@@ -67,8 +67,9 @@ use self::state::{CallResult, Kind, StateWord};
 use self::tunables::Tunables;
 use self::window::SlidingWindow;
 pub use self::window::{Counts, Window};
+use crate::clock::Clock;
+use crate::error::{ConfigError, Rejected};
 use crate::sync::{AtomicU32, AtomicU64, Ordering};
-use crate::{Clock, ConfigError, Rejected};
 
 /// A circuit breaker (Nygard, 2007): it rejects calls to a failing or slow dependency and probes for recovery.
 ///

@@ -30,8 +30,9 @@ use quorate_core::{Rng, Time};
 pub use self::cubic::CubicRate;
 pub use self::cubic_limiter::CubicLimiter;
 use self::recent::Recent;
+use crate::error::{ConfigError, Rejected, RejectedBy};
+use crate::rate::Rate;
 use crate::sync::{AtomicU64, Ordering};
-use crate::{ConfigError, Rate, Rejected, RejectedBy};
 
 /// Client-side adaptive throttling: it rejects calls with a probability that rises as the server accepts fewer.
 ///

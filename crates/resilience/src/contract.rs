@@ -2,8 +2,18 @@
 
 use quorate_core::{HasOutcome, InvalidConfig, Outcome};
 
-use crate::pipeline::TimeoutElapsed;
-use crate::{BoxCallError, CallError, ConfigError, NotSent};
+use crate::adaptive_concurrency::{AimdConfig, GradientConfig, MinRttConfig, VegasConfig};
+use crate::bulkhead::BulkheadConfig;
+use crate::circuit_breaker::BreakerConfig;
+use crate::client_throttle::AdmissionConfig;
+use crate::error::{ConfigError, NotSent, Rejected};
+use crate::health::{CheckConfig, HealthConfig, OutlierConfig};
+use crate::hedge::HedgeConfig;
+use crate::load_shed::{CodelConfig, DagorConfig, ShedQueueConfig};
+use crate::pipeline::{BoxCallError, CallError, TimeoutElapsed};
+use crate::rate_limit::FairQueueConfig;
+use crate::retry::{BudgetConfig, Failure, RetryConfig, TokenConfig};
+use crate::timeout::TimeoutConfig;
 
 impl From<ConfigError> for InvalidConfig {
     fn from(error: ConfigError) -> Self {
@@ -14,7 +24,7 @@ impl From<ConfigError> for InvalidConfig {
 /// Implements `Checkable` through an inherent method. Field names lose `$prefix`.
 macro_rules! check_config {
     ($method:ident, $prefix:literal: $($config:ident),+) => {$(
-        impl quorate_core::Checkable for crate::$config {
+        impl quorate_core::Checkable for $config {
             #[deny(unconditional_recursion)]
             fn check(&self) -> Result<(), InvalidConfig> {
                 Self::$method(self).map_err(|mut error: ConfigError| {
@@ -34,7 +44,7 @@ check_config!(check, "":
 check_config!(validate, "checks.": CheckConfig);
 check_config!(validate, "outliers.": OutlierConfig);
 
-quorate_core::impl_has_outcome!(crate::Failure, crate::Rejected);
+quorate_core::impl_has_outcome!(Failure, Rejected);
 #[cfg(feature = "http")]
 quorate_core::impl_has_outcome!(crate::http_middleware::ClientError);
 

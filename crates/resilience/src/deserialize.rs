@@ -12,12 +12,18 @@ use serde::de::{Deserialize, Deserializer, Error, MapAccess, Visitor};
 
 pub use self::value::deserialize_duration;
 use self::value::{Field, FieldName, FieldValue};
-use crate::{
-    AdmissionConfig, AdmissionRule, AimdConfig, BreakerConfig, BudgetConfig, BulkheadConfig, CheckConfig,
-    CodelConfig, ConfigError, DagorConfig, FairQueueConfig, GradientConfig, HealthConfig, HedgeConfig,
-    MinRttConfig, OutlierConfig, Quota, Rate, RetryConfig, ShedQueueConfig, TimeoutConfig, TokenConfig,
-    VegasConfig, Window,
-};
+use crate::adaptive_concurrency::{AimdConfig, GradientConfig, MinRttConfig, VegasConfig};
+use crate::bulkhead::BulkheadConfig;
+use crate::circuit_breaker::{BreakerConfig, Window};
+use crate::client_throttle::{AdmissionConfig, AdmissionRule};
+use crate::error::ConfigError;
+use crate::health::{CheckConfig, HealthConfig, OutlierConfig};
+use crate::hedge::HedgeConfig;
+use crate::load_shed::{CodelConfig, DagorConfig, ShedQueueConfig};
+use crate::rate::Rate;
+use crate::rate_limit::{FairQueueConfig, Quota};
+use crate::retry::{BudgetConfig, RetryConfig, TokenConfig};
+use crate::timeout::TimeoutConfig;
 
 /// Implements `Deserialize` for a table. The entries overwrite the default of `$fields`, and `$finish` validates it.
 macro_rules! table {

@@ -6,7 +6,8 @@ use std::time::Duration;
 use quorate_core::Outcome;
 use thiserror::Error;
 
-use crate::{Rate, Window};
+use crate::circuit_breaker::Window;
+use crate::rate::Rate;
 
 pub use crate::not_sent::NotSent;
 pub use quorate_core::HasOutcome;

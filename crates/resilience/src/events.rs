@@ -30,7 +30,9 @@ use quorate_core::{Outcome, Time};
 
 #[cfg(feature = "metrics")]
 pub use self::metrics::MetricsObserver;
-use crate::{BreakerEvent, RejectedBy, StageWarning};
+use crate::circuit_breaker::BreakerEvent;
+use crate::error::RejectedBy;
+use crate::pipeline::StageWarning;
 
 /// Receives the events of a [`Pipeline`](crate::Pipeline). It runs on the calling thread with no lock held, and must
 /// not block.

@@ -39,7 +39,8 @@ use self::endpoint::{CheckStatus, Endpoint, PendingCheck};
 pub use self::readiness::{EndpointChange, EndpointChanges, Readiness, ReadinessPublisher, readiness};
 pub use self::shared::{HealthDriver, SharedHealth};
 use crate::clock::step::SteadyTime;
-use crate::{ConfigError, Rate};
+use crate::error::ConfigError;
+use crate::rate::Rate;
 
 pub use quorate_core::{Liveness, NodeId};
 

@@ -27,7 +27,10 @@ use std::time::Duration;
 
 use quorate_core::Time;
 
-use crate::{Budget, ConfigError, Quantile, Rate};
+use crate::error::ConfigError;
+use crate::quantile::Quantile;
+use crate::rate::Rate;
+use crate::retry::Budget;
 
 /// Configuration for a [`HedgePolicy`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

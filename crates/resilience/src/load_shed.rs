@@ -33,8 +33,9 @@ pub use self::codel::{Codel, CodelConfig};
 pub use self::dagor::{Dagor, DagorConfig};
 #[doc(alias("load shedding"))]
 pub use self::line::LoadShedder;
+use crate::caller::Priority;
+use crate::error::{ConfigError, Rejected, RejectedBy};
 use crate::lists::{List, Lists};
-use crate::{ConfigError, Priority, Rejected, RejectedBy};
 
 /// A load-shedding priority queue with deadlines, CoDel and adaptive LIFO ("Fail at Scale", Maurer, 2015).
 ///

@@ -43,7 +43,8 @@ pub use self::context::RequestContext;
 pub use self::fallback::{FallbackLayer, FallbackService};
 pub use self::once::{OnceLayer, OnceService};
 pub use self::operation::{OnceOperation, ServiceAttempt, ServiceCall, ServiceOperation};
-use crate::{ByResult, Call, CallError, Judge, Pipeline, StageError, Timer};
+use crate::clock::Timer;
+use crate::pipeline::{ByResult, Call, CallError, Judge, Pipeline, StageError};
 
 /// A tower layer that runs requests through a [`Pipeline`]. All its services and their clones share the pipeline.
 ///

@@ -86,7 +86,10 @@ pub use self::gate::{Ended, GateKind, Pass, Turn};
 use self::plan::Plan;
 pub use self::registry::{Registry, RegistryError};
 pub use self::stages::{StageError, StageWarning, Stages};
-use crate::{Caller, Clock, Deadline, Failure};
+use crate::caller::Caller;
+use crate::clock::Clock;
+use crate::retry::Failure;
+use crate::timeout::Deadline;
 use quorate_core::{Outcome, Time};
 
 /// Runs calls through a list of policies, such as timeouts, retries and a circuit breaker.
@@ -226,7 +229,7 @@ impl<T, E> Judge<T, E> for ByResult {
 impl<C: Clock> Pipeline<C> {
     /// A pipeline with only a retry stage, which needs no budget.
     #[cfg(feature = "tokio")]
-    pub(crate) fn retrying(clock: C, policy: crate::RetryPolicy) -> Self {
+    pub(crate) fn retrying(clock: C, policy: crate::retry::RetryPolicy) -> Self {
         Self::with_plan("retry", clock, Plan::unchecked(Stages::new().retry(policy)))
     }
 

@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use quorate_core::Time;
 
+use crate::clock;
 use crate::clock::step::{SKEW_TOLERANCE_NANOS, StepOffset};
+use crate::error::ConfigError;
+use crate::rate::Rate;
 use crate::sync::{AtomicU64, Ordering};
-use crate::{ConfigError, Rate, clock};
 
 /// A streaming estimate of a latency percentile over a rolling window.
 ///

@@ -60,7 +60,7 @@ pub use self::predicate::retry_if;
 pub use self::run::retry;
 pub use self::smooth::{SmoothBackoff, spread_pause};
 pub(crate) use self::state::RetryState;
-use crate::ConfigError;
+use crate::error::ConfigError;
 use crate::route::Repeat;
 
 pub use quorate_core::{Backoff, Jitter, Rng};

@@ -16,7 +16,8 @@ use quorate_core::{NodeId, Outcome};
 
 pub use self::race::{Race, Standing};
 pub use self::tokens::{HedgeAccount, HedgeTokens};
-use crate::{Failure, Verdict};
+use crate::pipeline::Verdict;
+use crate::retry::Failure;
 
 /// The shortest wait for a response before a hedge.
 const HEDGE_DELAY_MIN: Duration = Duration::from_secs(10);

@@ -28,7 +28,9 @@ use std::time::Duration;
 use quorate_core::Time;
 
 pub use self::deadline::Deadline;
-use crate::{ConfigError, Quantile, Rate};
+use crate::error::ConfigError;
+use crate::quantile::Quantile;
+use crate::rate::Rate;
 
 /// Configuration for an [`AdaptiveTimeout`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

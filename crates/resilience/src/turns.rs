@@ -2,7 +2,7 @@
 
 use std::task::Waker;
 
-use crate::Rejected;
+use crate::error::Rejected;
 
 /// Slots for waiters, kept until each has collected its result or cancelled.
 ///

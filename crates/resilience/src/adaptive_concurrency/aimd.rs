@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use super::{LimitLaw, LimitSample};
-use crate::{ConfigError, Rate};
+use crate::error::ConfigError;
+use crate::rate::Rate;
 
 /// Additive increase, multiplicative decrease (Chiu and Jain, 1989), for an
 /// [`AdaptiveLimiter`](crate::AdaptiveLimiter).

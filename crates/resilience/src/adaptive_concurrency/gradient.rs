@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use super::{LimitLaw, LimitSample};
-use crate::{ConfigError, Rate};
+use crate::error::ConfigError;
+use crate::rate::Rate;
 
 /// The Gradient2 algorithm of Netflix's concurrency-limits, for an [`AdaptiveLimiter`](crate::AdaptiveLimiter).
 ///

@@ -6,7 +6,8 @@ use quorate_core::{Rng, Time};
 
 use super::{LimitLaw, LimitSample};
 use crate::clock::step::SKEW_TOLERANCE_NANOS;
-use crate::{ConfigError, Rate};
+use crate::error::ConfigError;
+use crate::rate::Rate;
 
 /// The gradient controller of Envoy's adaptive concurrency filter, for an [`AdaptiveLimiter`](crate::AdaptiveLimiter).
 ///

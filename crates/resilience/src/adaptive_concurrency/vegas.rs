@@ -3,7 +3,7 @@
 use quorate_core::Rng;
 
 use super::{LimitLaw, LimitSample};
-use crate::ConfigError;
+use crate::error::ConfigError;
 
 /// TCP Vegas (Brakmo and Peterson, 1995) as adapted by Netflix's concurrency-limits, for an
 /// [`AdaptiveLimiter`](crate::AdaptiveLimiter).

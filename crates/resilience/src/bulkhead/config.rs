@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::LIMIT_MAX;
-use crate::ConfigError;
+use crate::error::ConfigError;
 
 /// Configuration for a [`Bulkhead`](crate::Bulkhead).
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -11,8 +11,8 @@ use quorate_core::Time;
 use super::permit::BulkheadPermit;
 use super::waiters::Answer;
 use super::{Bulkhead, WAITING};
+use crate::error::{Rejected, RejectedBy};
 use crate::sync::Ordering;
-use crate::{Rejected, RejectedBy};
 
 /// A future that waits for a [`Bulkhead`] permit.
 ///

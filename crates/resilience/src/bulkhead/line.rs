@@ -9,8 +9,10 @@ use quorate_core::Time;
 use super::Bulkhead;
 use super::serving::Arrival;
 use super::waiters::{Answer, Found};
+use crate::caller::Caller;
+use crate::error::{Rejected, RejectedBy};
+use crate::pipeline::{Ended, Gate, Pass, Turn};
 use crate::sync::{Ordering, hold};
-use crate::{Caller, Ended, Gate, Pass, Rejected, RejectedBy, Turn};
 
 impl Bulkhead {
     /// Takes a permit (`None`) or returns a queue slot.

@@ -6,7 +6,9 @@ use std::pin::{Pin, pin};
 use std::task::Poll;
 
 use super::{Bulkhead, BulkheadPermit, Entering};
-use crate::{Deadline, Rejected, Timer};
+use crate::clock::Timer;
+use crate::error::Rejected;
+use crate::timeout::Deadline;
 
 pub(super) async fn wait<B: Deref<Target = Bulkhead> + Clone + Unpin, C: Timer>(
     bulkhead: &Bulkhead,

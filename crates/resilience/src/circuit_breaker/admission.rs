@@ -6,7 +6,7 @@ use quorate_core::Time;
 
 use super::state::{CallResult, Kind, StateWord};
 use super::{Breaker, Counts};
-use crate::{Rejected, RejectedBy};
+use crate::error::{Rejected, RejectedBy};
 
 impl Breaker {
     /// Admits or rejects a call. Returns the state in which it was admitted.

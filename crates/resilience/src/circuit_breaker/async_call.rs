@@ -1,7 +1,8 @@
 //! Async calls through a circuit breaker, without a pipeline.
 
 use super::Breaker;
-use crate::{Clock, Rejected};
+use crate::clock::Clock;
+use crate::error::Rejected;
 
 impl Breaker {
     /// Runs an async `call` if the breaker admits it, and records `Ok` as a success and any `Err` as a failure.

@@ -5,7 +5,8 @@ use std::time::Duration;
 use super::state::PROBES_MAX;
 use super::window::Window;
 use crate::clock::nanos;
-use crate::{ConfigError, Rate};
+use crate::error::ConfigError;
+use crate::rate::Rate;
 
 /// Configuration for a circuit breaker ([`Breaker`](crate::Breaker)).
 ///

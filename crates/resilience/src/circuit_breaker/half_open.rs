@@ -15,7 +15,7 @@ use quorate_core::Time;
 
 use super::state::{CallResult, Kind, StateWord};
 use super::{Breaker, Counts};
-use crate::{Rejected, RejectedBy};
+use crate::error::{Rejected, RejectedBy};
 
 /// How a half-open period ends.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -5,8 +5,9 @@ use std::time::Duration;
 use super::BreakerConfig;
 use super::window::Window;
 use crate::clock::nanos;
+use crate::error::ConfigError;
+use crate::rate::Rate;
 use crate::sync::{AtomicU32, AtomicU64, Ordering};
-use crate::{ConfigError, Rate};
 
 /// Fields are loaded individually. A concurrent reader may see a mix of old and new values, each valid.
 pub(super) struct Tunables {

@@ -7,7 +7,7 @@ use quorate_core::Time;
 use super::count_window::{CALLS_MAX, CountWindow};
 use super::state::CallResult;
 use super::time_window::TimeWindow;
-use crate::ConfigError;
+use crate::error::ConfigError;
 
 /// The sliding window of a circuit breaker.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]

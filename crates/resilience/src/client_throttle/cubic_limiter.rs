@@ -6,8 +6,9 @@ use std::time::Duration;
 use quorate_core::Time;
 
 use super::CubicRate;
+use crate::error::{Rejected, RejectedBy};
+use crate::pipeline::{Ended, Gate, GateKind, Pass};
 use crate::sync::{Mutex, hold};
-use crate::{Ended, Gate, GateKind, Pass, Rejected, RejectedBy};
 
 /// A thread-safe [`CubicRate`] for [`Stages::cubic`](crate::Stages::cubic). It delays calls to the rate that the server
 /// accepts.

@@ -3,7 +3,8 @@
 use quorate_core::Time;
 
 use super::{Admission, AdmissionRule};
-use crate::{Ended, Gate, Pass, Rejected};
+use crate::error::Rejected;
+use crate::pipeline::{Ended, Gate, Pass};
 
 /// Timeouts and [overload rejections](crate::Failure::for_load) count as not accepted. Other failures count as
 /// accepted, except under [`AdmissionRule::SuccessRate`].

@@ -8,7 +8,7 @@ use quorate_core::Jitter;
 use serde::Deserialize;
 use serde::de::{DeserializeSeed, Deserializer, Error, Unexpected, Visitor};
 
-use crate::Rate;
+use crate::rate::Rate;
 
 /// Reads a key, and rejects unknown and repeated ones.
 pub(super) struct FieldName<'a> {

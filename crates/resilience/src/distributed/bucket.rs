@@ -7,7 +7,7 @@ use quorate_core::Time;
 use super::table::Table;
 use super::wire::hand_over::{Page, USAGES_MAX, Usage};
 use super::wire::{Ask, Grant};
-use crate::Quota;
+use crate::rate_limit::Quota;
 
 /// The buckets of the keys that a node serves, and copies of those that it has served or may serve.
 pub(super) struct Buckets {

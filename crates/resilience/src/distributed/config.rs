@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use quorate_core::{Checkable, InvalidConfig};
 
-use crate::{ConfigError, Quota};
+use crate::error::ConfigError;
+use crate::rate_limit::Quota;
 
 /// The settings of a [`DistributedLimiter`](super::DistributedLimiter). A [`Quota`] converts to one with the defaults.
 ///

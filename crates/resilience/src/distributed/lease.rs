@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 use super::bucket::{Bucket, Scale};
 use super::config::{LEASE_TIME, RETRY_INTERVAL};
 use super::wire::{Ask, Grant};
-use crate::{Rejected, RejectedBy};
+use crate::error::{Rejected, RejectedBy};
 
 pub(crate) type Decision = Result<Admitted, Rejected>;
 

@@ -11,7 +11,9 @@ use super::lease::Decision;
 use super::members::Members;
 use super::state::{Check, Job, State, Waiter};
 use super::{Config, Limiters};
-use crate::{Clock, LimiterKey, Quota, Rejected, TokioClock};
+use crate::clock::{Clock, TokioClock};
+use crate::error::Rejected;
+use crate::rate_limit::{LimiterKey, Quota};
 
 /// A per-key rate limiter whose quota holds for all nodes together. [`Limiters::limiter`] creates it.
 ///

@@ -11,7 +11,7 @@ use super::peers::{Peers, Phase};
 use super::wire::hand_over::{Action, Page, Readiness, Report, Request, Usage};
 use super::wire::{Ask, Grant};
 use super::{Cause, Config};
-use crate::Quota;
+use crate::rate_limit::Quota;
 
 pub(super) struct Owner {
     pub(super) peers: Peers,

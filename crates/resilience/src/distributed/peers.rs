@@ -11,7 +11,7 @@ use quorate_core::{NodeId, Time};
 use super::config::{REMOVAL_TIME, RETRY_INTERVAL};
 use super::members::Members;
 use super::wire::hand_over::{Action, Readiness};
-use crate::Quota;
+use crate::rate_limit::Quota;
 
 pub(super) struct Peers {
     members: Arc<Members>,

@@ -4,7 +4,7 @@ use std::fmt;
 
 use quorate_core::NodeId;
 
-use crate::Quota;
+use crate::rate_limit::Quota;
 
 /// The state of a node's [`Limiters`](super::Limiters).
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

@@ -20,7 +20,8 @@ use std::time::Duration;
 
 use quorate_core::wire::{Error, Reader};
 
-use crate::{Quota, clock};
+use crate::clock;
+use crate::rate_limit::Quota;
 
 const VERSION: u8 = 1;
 /// The keys in one request. Its response then has about 5 kB.

@@ -5,7 +5,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 
-use crate::{BreakerEvent, BreakerState, Event, EventKind, Observer, RejectedBy, RetryBudget, StageWarning};
+use crate::circuit_breaker::{BreakerEvent, BreakerState};
+use crate::error::RejectedBy;
+use crate::events::{Event, EventKind, Observer};
+use crate::pipeline::StageWarning;
+use crate::retry::RetryBudget;
 
 /// An [`Observer`] that exports one pipeline's events through the `metrics` facade.
 ///

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use crate::{ConfigError, Rate};
+use crate::error::ConfigError;
+use crate::rate::Rate;
 
 /// Configuration for [`Health`](crate::Health) and [`SharedHealth`](crate::SharedHealth).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_core::Time;
 
 use super::CheckConfig;
-use crate::Rate;
+use crate::rate::Rate;
 
 /// What is known of one endpoint.
 #[derive(Clone, Debug)]

@@ -4,7 +4,7 @@ use quorate_core::{NodeId, Time};
 
 use super::Health;
 use super::endpoint::Endpoint;
-use crate::Rate;
+use crate::rate::Rate;
 
 impl Health {
     /// Ends an interval: ejects the outliers, worst first, and restarts the counts.

@@ -9,9 +9,11 @@ use std::task::{Context, Poll, Waker};
 use quorate_core::{Liveness, NodeId, Time};
 
 use super::running_checks::RunningChecks;
-use super::{Health, HealthConfig, HealthQuestion, HealthView};
+use super::{Health, HealthConfig, HealthQuestion, HealthView, Readiness, ReadinessPublisher};
+use crate::clock::Timer;
+use crate::error::ConfigError;
+use crate::readiness;
 use crate::sync::{Mutex, hold};
-use crate::{ConfigError, Readiness, ReadinessPublisher, Timer, readiness};
 
 /// A cloneable handle to [`Health`], with a [`HealthDriver`] that runs the health checks and publishes the results.
 ///

@@ -26,11 +26,11 @@ use tower_service::Service;
 
 use self::routed::Routed;
 use super::{ByStatus, Classifier, ClientError, ReplayBody, ReplayLayer};
+use crate::clock::TokioClock;
+use crate::middleware::{PipelineLayer, PipelineService};
+use crate::pipeline::{CallError, Judge, Pipeline, StageError, Stages, Verdict};
+use crate::retry::{BudgetConfig, Failure, RetryBudget, RetryConfig, RetryPolicy};
 use crate::route::{HedgeAccount, HedgeTokens, Route, hedge_delay};
-use crate::{
-    BudgetConfig, CallError, Failure, Judge, Pipeline, PipelineLayer, PipelineService, RetryBudget,
-    RetryConfig, RetryPolicy, StageError, Stages, TokioClock, Verdict,
-};
 
 type BoxError = Box<dyn Error + Send + Sync>;
 type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;

@@ -8,7 +8,8 @@ use tonic::{Code, Status};
 
 use super::client::proof;
 use super::status::classify;
-use crate::{CallError, CallErrorKind, Failure, Judge, Verdict};
+use crate::pipeline::{CallError, CallErrorKind, Judge, Verdict};
+use crate::retry::Failure;
 
 /// A result classifier for the methods of a generated tonic client, for [`Call::classify_with`](crate::Call::classify_with).
 ///

@@ -13,11 +13,12 @@ use tower_service::Service;
 use super::ByServerStatus;
 use super::refusal::{Protocol, Refusal};
 use super::until_body_ends::KeepsPasses;
+use crate::bulkhead::{Bulkhead, BulkheadConfig};
+use crate::clock::TokioClock;
+use crate::error::ConfigError;
+use crate::middleware::{OnceLayer, OnceService, PipelineLayer};
 use crate::pipeline::kept::KeptPasses;
-use crate::{
-    Bulkhead, BulkheadConfig, CallError, CallErrorKind, ConfigError, OnceLayer, OnceService, Pipeline,
-    PipelineLayer, StageError, Stages, TokioClock,
-};
+use crate::pipeline::{CallError, CallErrorKind, Pipeline, StageError, Stages};
 
 /// A tower layer that limits concurrent requests, and answers the excess with 503 and `Retry-After`.
 ///

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use http::{HeaderMap, HeaderValue};
 
-use crate::Quota;
+use crate::rate_limit::Quota;
 
 /// One response's values of the two headers.
 pub(super) struct QuotaHeaders {

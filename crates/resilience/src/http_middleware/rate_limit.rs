@@ -20,7 +20,10 @@ use super::proxies::Networks;
 use super::quota_headers::{Policy, QuotaHeaders};
 use super::refusal::{Protocol, Refusal};
 use super::{InvalidNetwork, TrustedProxies};
-use crate::{Clock, ConfigError, IpPrefix, KeyedLimiter, KeysFull, LimiterKey, Quota, TokioClock, seed};
+use crate::clock::{Clock, TokioClock};
+use crate::error::ConfigError;
+use crate::rate_limit::{IpPrefix, KeyedLimiter, KeysFull, LimiterKey, Quota};
+use crate::seed;
 
 /// A tower layer that gives each client its own rate limit, and answers the excess with 429 and `Retry-After`.
 ///

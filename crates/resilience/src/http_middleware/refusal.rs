@@ -5,7 +5,7 @@ use std::time::Duration;
 use http::header::{CONTENT_TYPE, RETRY_AFTER};
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 
-use crate::{Rejected, RejectedBy};
+use crate::error::{Rejected, RejectedBy};
 
 /// Why a layer answers a request itself.
 #[derive(Clone, Copy)]

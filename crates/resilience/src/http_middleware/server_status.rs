@@ -3,7 +3,8 @@
 use http::{HeaderValue, Response};
 
 use super::ByStatus;
-use crate::{Judge, Rejected, Verdict};
+use crate::error::Rejected;
+use crate::pipeline::{Judge, Verdict};
 
 /// A result classifier for a layer around a server's own handlers. [`LoadShedLayer`](super::LoadShedLayer) uses it.
 ///

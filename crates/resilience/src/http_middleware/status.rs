@@ -6,8 +6,9 @@ use http::header::{AsHeaderName, DATE, RETRY_AFTER};
 use http::{HeaderMap, Response, StatusCode};
 use quorate_core::Outcome;
 
+use crate::pipeline::{Judge, Verdict};
+use crate::retry::{Failure, Hint};
 use crate::route::{Answer, Standing};
-use crate::{Failure, Hint, Judge, Verdict};
 
 /// A result classifier for HTTP and gRPC responses, for [`PipelineLayer::classify`](crate::PipelineLayer::classify).
 ///

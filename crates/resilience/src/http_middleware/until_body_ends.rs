@@ -12,8 +12,10 @@ use tower_layer::Layer;
 use tower_service::Service;
 
 use super::{GuardedBody, LoadShedLayer};
+use crate::clock::TokioClock;
+use crate::middleware::{OnceLayer, PipelineLayer, ServiceCall};
 use crate::pipeline::kept::KeptPasses;
-use crate::{Call, OnceLayer, Operation, Pipeline, PipelineLayer, ServiceCall, TokioClock};
+use crate::pipeline::{Call, Operation, Pipeline};
 
 /// A layer whose requests count until their response body ends, fails or is dropped.
 ///

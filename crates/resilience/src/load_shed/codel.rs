@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_core::Time;
 
-use crate::ConfigError;
+use crate::error::ConfigError;
 
 /// CoDel (controlled delay; Nichols and Jacobson, 2012; RFC 8289): decides when to drop from a queue with persistent
 /// delay.

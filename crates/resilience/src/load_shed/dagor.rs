@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use quorate_core::Time;
 
+use crate::clock;
 use crate::clock::step::SKEW_TOLERANCE_NANOS;
+use crate::error::{ConfigError, Rejected, RejectedBy};
 use crate::sync::{AtomicU64, Ordering, try_hold};
-use crate::{ConfigError, Rejected, RejectedBy, clock};
 
 /// Priority-based load shedding by queueing delay: WeChat's DAGOR (Zhou et al., 2018, sections 4.1 and 4.2).
 ///

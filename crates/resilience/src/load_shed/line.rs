@@ -7,9 +7,13 @@ use std::time::Duration;
 use quorate_core::Time;
 
 use super::{Popped, ShedQueue, ShedQueueConfig};
+use crate::caller::Caller;
+use crate::error::{ConfigError, Rejected, RejectedBy};
+use crate::pipeline::{Ended, Gate, Pass, Turn};
+use crate::quantile::Quantile;
+use crate::rate::Rate;
 use crate::sync::{Mutex, hold};
 use crate::turns::Turns;
-use crate::{Caller, ConfigError, Ended, Gate, Pass, Quantile, Rate, Rejected, RejectedBy, Turn};
 
 /// Load shedding for a server: a concurrency limit with a [`ShedQueue`] as its wait queue, for
 /// [`Stages::shedding`](crate::Stages::shedding).

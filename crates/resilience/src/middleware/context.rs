@@ -2,7 +2,9 @@
 
 use quorate_core::Time;
 
-use crate::{CallContext, Caller, Deadline};
+use crate::caller::Caller;
+use crate::pipeline::CallContext;
+use crate::timeout::Deadline;
 
 /// Propagates the tenant, priority and deadline between requests and a pipeline.
 ///

@@ -10,7 +10,9 @@ use tower_service::Service;
 
 use super::operation::{ServiceCall, ServiceOperation};
 use super::{PipelineService, RequestContext};
-use crate::{CallError, FallbackCall, Judge, Pipeline, Timer};
+use crate::clock::Timer;
+use crate::fallback::FallbackCall;
+use crate::pipeline::{CallError, Judge, Pipeline};
 
 /// A tower layer with a fallback, created by [`PipelineLayer::with_fallback`](crate::PipelineLayer::with_fallback).
 #[derive(Clone)]

@@ -10,7 +10,8 @@ use tower_service::Service;
 
 use super::operation::{OnceOperation, ServiceCall};
 use super::{PipelineLayer, PipelineService, RequestContext};
-use crate::{Call, CallError, Judge, Pipeline, StageError, Timer};
+use crate::clock::Timer;
+use crate::pipeline::{Call, CallError, Judge, Pipeline, StageError};
 
 /// A tower layer for non-repeatable requests, created by [`PipelineLayer::once`].
 pub struct OnceLayer<C, J, X>(PipelineLayer<C, J, X>);

@@ -9,7 +9,9 @@ use quorate_core::Time;
 use tower_service::Service;
 
 use super::RequestContext;
-use crate::{CallContext, Caller, Deadline, Operation};
+use crate::caller::Caller;
+use crate::pipeline::{CallContext, Operation};
+use crate::timeout::Deadline;
 
 /// An [`Operation`] that sends a repeatable request to a tower service.
 #[derive(Debug)]

@@ -7,7 +7,9 @@ use quorate_core::Time;
 
 use super::flow::{Flow, Next, release};
 use super::{ByResult, CallContext, CallError, Judge, Pipeline};
-use crate::{Caller, Clock, Deadline};
+use crate::caller::Caller;
+use crate::clock::Clock;
+use crate::timeout::Deadline;
 
 impl<C: Clock> Pipeline<C> {
     /// Runs a blocking operation through the stages. `wait` performs delays; pass `std::thread::sleep`.

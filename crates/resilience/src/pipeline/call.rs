@@ -18,8 +18,10 @@ use super::fallback::or_answer;
 use super::flow::{Flow, Next, release};
 use super::sleeping::{is_over, set_sleep, wakes_at};
 use super::{ByResult, CallContext, CallError, Judge, Pipeline, Verdict};
+use crate::caller::Caller;
+use crate::clock::Timer;
 use crate::route::Race;
-use crate::{Caller, Deadline, Timer};
+use crate::timeout::Deadline;
 
 impl<C: Timer> Pipeline<C> {
     /// Runs an async operation through the stages, invoking `op` once per attempt or hedge.

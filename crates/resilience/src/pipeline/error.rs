@@ -8,7 +8,10 @@ use quorate_core::Outcome;
 
 use super::cause::LastFailure;
 use super::{Judge, Verdict};
-use crate::{Caller, Deadline, NoRetry, Rejected};
+use crate::caller::Caller;
+use crate::error::Rejected;
+use crate::retry::NoRetry;
+use crate::timeout::Deadline;
 
 /// The error of a call through a [`Pipeline`](crate::Pipeline).
 ///
@@ -80,7 +83,7 @@ impl<E> CallError<E> {
     pub(crate) fn failed(error: E, outcome: Outcome) -> Self {
         Self {
             last: LastFailure { kind: CallErrorKind::Failed(error), earlier: None },
-            verdict: Verdict::Failure(crate::Failure::new(outcome)),
+            verdict: Verdict::Failure(crate::retry::Failure::new(outcome)),
             attempts: 0,
             not_retried: None,
             caller: Caller::default(),

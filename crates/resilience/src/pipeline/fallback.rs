@@ -12,7 +12,9 @@ use pin_project_lite::pin_project;
 
 use super::flow::Flow;
 use super::{ByResult, Call, CallContext, CallError, CallErrorKind, Judge, Operation, Pipeline, Verdict};
-use crate::{Caller, Clock, Deadline, Timer};
+use crate::caller::Caller;
+use crate::clock::{Clock, Timer};
+use crate::timeout::Deadline;
 
 impl<C> Pipeline<C> {
     /// Wraps the pipeline with a fallback for all its calls.

@@ -26,9 +26,13 @@ use super::cause::LastFailure;
 use super::passage::{Passage, Progress};
 use super::plan::{ATTEMPT, CALL, Plan, REQUEST};
 use super::{CallContext, CallError, CallErrorKind, Ended, Pipeline, Verdict};
-use crate::retry::RetryState;
+use crate::caller::Caller;
+use crate::clock::Clock;
+use crate::error::Rejected;
+use crate::events::{Event, EventKind};
+use crate::retry::{Failure, Hint, NoRetry, RetryState};
 use crate::route::Route;
-use crate::{Caller, Clock, Deadline, Event, EventKind, Failure, Hint, NoRetry, Rejected};
+use crate::timeout::Deadline;
 
 /// The state of one call. Dropping it releases any gates still held.
 pub(super) struct Flow<P: Deref<Target = Pipeline<C>>, C: Clock> {

@@ -5,10 +5,13 @@ use std::time::Duration;
 
 use quorate_core::Time;
 
-use crate::{
-    AdaptiveLimiter, Breaker, Bulkhead, Caller, Dagor, KeyedLimiter, LimitLaw, LimitSample, RateLimiter,
-    Rejected, RejectedBy, SlidingCounter, SlidingLog,
-};
+use crate::adaptive_concurrency::{AdaptiveLimiter, LimitLaw, LimitSample};
+use crate::bulkhead::Bulkhead;
+use crate::caller::Caller;
+use crate::circuit_breaker::Breaker;
+use crate::error::{Rejected, RejectedBy};
+use crate::load_shed::Dagor;
+use crate::rate_limit::{KeyedLimiter, RateLimiter, SlidingCounter, SlidingLog};
 
 /// An admission policy in a pipeline, such as a circuit breaker, rate limiter or bulkhead.
 ///

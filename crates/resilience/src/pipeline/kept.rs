@@ -5,7 +5,7 @@ use std::sync::Arc;
 use quorate_core::Time;
 
 use super::{Ended, Gate};
-use crate::{Clock, TokioClock};
+use crate::clock::{Clock, TokioClock};
 
 /// The passes that gates chose to [keep](Gate::keep) after a call's response. Dropping it releases them.
 pub struct KeptPasses {

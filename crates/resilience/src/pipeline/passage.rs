@@ -7,7 +7,8 @@ use quorate_core::Time;
 
 use super::plan::{GATES_MAX, GateStage, Level};
 use super::{Ended, Gate, Pass, Turn};
-use crate::{Caller, Rejected, RejectedBy};
+use crate::caller::Caller;
+use crate::error::{Rejected, RejectedBy};
 
 /// Progress through one level's gates. It is kept small because futures are moved before polling.
 pub(super) struct Passage {

@@ -12,7 +12,11 @@ use quorate_core::Time;
 use super::Pipeline;
 use super::gate::{Gate, GateKind};
 use super::stages::{Limit, Stage, StageError, StageWarning, Stages};
-use crate::{Budget, Clock, HedgePolicy, Observer, RetryConfig, RetryPolicy, clock};
+use crate::clock;
+use crate::clock::Clock;
+use crate::events::Observer;
+use crate::hedge::HedgePolicy;
+use crate::retry::{Budget, RetryConfig, RetryPolicy};
 
 impl<C: Clock> Pipeline<C> {
     /// Creates a pipeline. `name` identifies it in events and in a [`Registry`](super::Registry).

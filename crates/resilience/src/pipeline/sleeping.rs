@@ -8,7 +8,7 @@ use quorate_core::Time;
 
 use super::Pipeline;
 use super::flow::Flow;
-use crate::Timer;
+use crate::clock::Timer;
 
 /// Arms the timer for `at`, or clears it if that time has passed.
 #[inline]

@@ -7,10 +7,17 @@ use std::time::Duration;
 use thiserror::Error;
 
 use super::Gate;
-use crate::{
-    AdaptiveLimiter, AdaptiveTimeout, Breaker, Bulkhead, CubicLimiter, HedgePolicy, LimitLaw, LoadShedder,
-    Observer, PacedLimiter, QueuedBulkhead, RateLimiter, RetryPolicy, SharedThrottle, Timer,
-};
+use crate::adaptive_concurrency::{AdaptiveLimiter, LimitLaw};
+use crate::bulkhead::{Bulkhead, QueuedBulkhead};
+use crate::circuit_breaker::Breaker;
+use crate::client_throttle::CubicLimiter;
+use crate::clock::Timer;
+use crate::events::Observer;
+use crate::hedge::HedgePolicy;
+use crate::load_shed::LoadShedder;
+use crate::rate_limit::{PacedLimiter, RateLimiter, SharedThrottle};
+use crate::retry::RetryPolicy;
+use crate::timeout::AdaptiveTimeout;
 
 /// A builder for the policies of a [`Pipeline`](crate::Pipeline), listed outermost first.
 ///

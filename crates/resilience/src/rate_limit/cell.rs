@@ -13,8 +13,8 @@ use std::time::Duration;
 use quorate_core::Time;
 
 use super::quotas::{EPOCH_MASK, LatestGrant, OnQuotaChange, QuotaTicks, Quotas};
+use crate::error::{Rejected, RejectedBy};
 use crate::sync::{AtomicU64, Ordering, SpinBackoff};
-use crate::{Rejected, RejectedBy};
 
 /// The theoretical arrival time in wrapping quota ticks, tagged with the quota's epoch.
 ///

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use crate::error::{ConfigError, Rejected, RejectedBy};
 use crate::heap::Heap;
 use crate::lists::{List, Lists};
-use crate::{ConfigError, Rejected, RejectedBy};
 
 /// A weighted fair queue across tenants, using start-time fair queueing (Goyal, Vin and Cheng, 1996).
 ///

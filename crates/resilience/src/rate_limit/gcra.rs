@@ -9,8 +9,8 @@ use super::Quota;
 use super::cell::{Cell, CellContext, Grant};
 use super::paced::PacedQueue;
 use super::quotas::{LatestGrant, OnQuotaChange, Quotas};
-use crate::Rejected;
 use crate::clock::tick::Reading;
+use crate::error::Rejected;
 use crate::sync::{CachePadded, Mutex, hold};
 
 /// A rate limiter with bursts, using the generic cell rate algorithm (GCRA; ITU-T I.371), equivalent to a token bucket.

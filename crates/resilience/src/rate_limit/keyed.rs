@@ -13,8 +13,8 @@ use super::key::LimiterKey;
 use super::quotas::{LatestGrant, OnQuotaChange, Quotas};
 use super::{Quota, RateLimiter};
 use crate::clock::tick::Reading;
+use crate::error::{ConfigError, Rejected, RejectedBy};
 use crate::sync::{AtomicU64, Ordering};
-use crate::{ConfigError, Rejected, RejectedBy};
 
 /// A per-key rate limiter with fixed memory. Each key behaves like its own [`RateLimiter`].
 ///

@@ -8,8 +8,8 @@ use quorate_core::Time;
 use super::sliding::in_range;
 use crate::clock::nanos;
 use crate::clock::step::{SKEW_TOLERANCE_NANOS, StepOffset};
+use crate::error::{ConfigError, Rejected, RejectedBy};
 use crate::sync::{AtomicU64, Ordering};
-use crate::{ConfigError, Rejected, RejectedBy};
 
 /// An exact sliding-window-log rate limiter. It stores the times of the last `limit` permits.
 ///

@@ -10,7 +10,10 @@ use quorate_core::Time;
 
 pub(super) use self::queue::PacedQueue;
 use self::queue::Slot;
-use crate::{Caller, Ended, Gate, GateKind, Pass, RateLimiter, Rejected, Turn};
+use crate::caller::Caller;
+use crate::error::Rejected;
+use crate::pipeline::{Ended, Gate, GateKind, Pass, Turn};
+use crate::rate_limit::RateLimiter;
 
 /// A rate-limiting stage that delays calls instead of rejecting them, for [`Stages::paced`](crate::Stages::paced).
 ///

@@ -3,8 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::ConfigError;
 use crate::clock;
+use crate::error::ConfigError;
 
 /// A rate limit: a sustained rate and a burst size.
 ///

@@ -7,8 +7,8 @@ use quorate_core::Time;
 
 use crate::clock::nanos;
 use crate::clock::step::{SKEW_TOLERANCE_NANOS, StepOffset};
+use crate::error::{ConfigError, Rejected, RejectedBy};
 use crate::sync::{AtomicU64, Ordering};
-use crate::{ConfigError, Rejected, RejectedBy};
 
 /// An approximate sliding-window-counter rate limiter.
 ///

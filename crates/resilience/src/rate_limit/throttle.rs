@@ -7,8 +7,9 @@ use std::fmt;
 use quorate_core::Time;
 
 pub use self::shared::{Admit, SharedThrottle};
+use crate::error::{ConfigError, Rejected, RejectedBy};
 use crate::heap::Heap;
-use crate::{ConfigError, FairQueue, FairQueueConfig, Quota, RateLimiter, Rejected, RejectedBy};
+use crate::rate_limit::{FairQueue, FairQueueConfig, Quota, RateLimiter};
 
 /// A rate limiter that queues excess calls and shares the rate fairly between tenants.
 ///

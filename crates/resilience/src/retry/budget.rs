@@ -10,9 +10,11 @@ use quorate_core::Time;
 
 pub use self::any::{Budget, Charge};
 pub use self::tokens::{Paid, ThrottleBudget, TokenBudget, TokenConfig};
+use crate::clock;
 use crate::clock::step::{SKEW_TOLERANCE_NANOS, StepOffset};
+use crate::error::ConfigError;
+use crate::rate_limit::{Quota, RateLimiter};
 use crate::sync::{AtomicU64, Ordering};
-use crate::{ConfigError, Quota, RateLimiter, clock};
 
 /// A retry budget: it limits retries and hedges to a percentage of recent calls, plus a small reserve.
 ///

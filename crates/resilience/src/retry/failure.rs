@@ -92,7 +92,7 @@ impl Failure {
     }
 
     /// Creates a failure for a rejection by a local policy, before anything was sent.
-    pub const fn own_rejection(rejected: &crate::Rejected) -> Self {
+    pub const fn own_rejection(rejected: &crate::error::Rejected) -> Self {
         let failure = Self::with_cause(Cause::OwnRejection, Outcome::NotDone);
         match rejected.retry_after {
             Some(after) => failure.with_hint(Hint::After(after)),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_core::{Backoff, Rng};
 
 use super::{RetryConfig, SmoothBackoff, spread_pause};
-use crate::Rate;
+use crate::rate::Rate;
 
 /// The backoff strategy: how delays grow from [`RetryConfig::first_pause`] to the cap, [`RetryConfig::longest_pause`].
 #[doc(alias("backoff strategy"))]

@@ -5,7 +5,8 @@ use std::future::Future;
 use quorate_core::{Outcome, Rng, Time};
 
 use super::{Failure, RetryConfig, RetryPolicy};
-use crate::{Clock, Timer, TokioClock, seed};
+use crate::clock::{Clock, Timer, TokioClock};
+use crate::seed;
 
 /// Retries an async function while `should_retry` accepts its error, and returns the function's own result.
 ///

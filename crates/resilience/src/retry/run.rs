@@ -4,7 +4,8 @@ use std::future::Future;
 use std::sync::Arc;
 
 use super::{RetryConfig, RetryPolicy};
-use crate::{ByResult, Call, Operation, Pipeline, TokioClock};
+use crate::clock::TokioClock;
+use crate::pipeline::{ByResult, Call, Operation, Pipeline};
 
 /// A call through a pipeline that exists only for it.
 type Retrying<Op> = Call<Arc<Pipeline<TokioClock>>, TokioClock, Op, ByResult>;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_core::Rng;
 
-use crate::Rate;
+use crate::rate::Rate;
 
 /// Exponential backoff with Polly's "decorrelated jitter V2", which avoids clusters of retries at each doubling.
 ///

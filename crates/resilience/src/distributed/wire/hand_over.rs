@@ -13,7 +13,8 @@ use std::time::Duration;
 use quorate_core::wire::{Error, Reader};
 
 use super::{open, read_quota, write_quota};
-use crate::{Quota, clock};
+use crate::clock;
+use crate::rate_limit::Quota;
 
 pub(crate) const VERSION: u8 = 2;
 /// The buckets in one message, which then has about 32 kB.

@@ -6,7 +6,8 @@ use std::task::{Context, Poll};
 use quorate_core::NodeId;
 
 use super::Readiness;
-use crate::{HealthView, Rate};
+use crate::health::HealthView;
+use crate::rate::Rate;
 
 /// An update to a load balancer's endpoint set.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

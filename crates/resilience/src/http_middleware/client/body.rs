@@ -17,7 +17,8 @@ use quorate_core::{Outcome, Time};
 use tokio::time::Instant;
 
 use super::{BoxError, proof};
-use crate::{Deadline, Failure};
+use crate::retry::Failure;
+use crate::timeout::Deadline;
 
 /// The request body of one attempt, as the inner HTTP client gets it.
 ///

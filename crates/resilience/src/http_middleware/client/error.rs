@@ -8,7 +8,7 @@ use std::{fmt, io};
 use quorate_core::Outcome;
 
 use super::{BoxError, proof};
-use crate::NoRetry;
+use crate::retry::NoRetry;
 
 /// A request got no response, or its response broke off.
 ///
@@ -119,7 +119,7 @@ impl fmt::Display for ClientError {
         })?;
         // The outer errors of hyper and reqwest name only the step that failed.
         if let Some(root) =
-            proof::causes(&*self.0.cause).take_while(|cause| !cause.is::<crate::NotSent>()).last()
+            proof::causes(&*self.0.cause).take_while(|cause| !cause.is::<crate::error::NotSent>()).last()
         {
             write!(f, ": {root}")?;
         }

@@ -9,7 +9,9 @@ use http::{HeaderMap, Method};
 use quorate_core::{Outcome, Time};
 
 use super::{BoxError, ClientError};
-use crate::{BoxCallError, CallError, Deadline, NotSent};
+use crate::error::NotSent;
+use crate::pipeline::{BoxCallError, CallError};
+use crate::timeout::Deadline;
 
 /// Whether RFC 9110, section 9.2.2, or an `Idempotency-Key` allows repeating the request.
 pub fn is_idempotent(method: &Method, headers: &HeaderMap) -> bool {

@@ -17,9 +17,13 @@ use super::{
     BoxError, BoxFuture, ClientError, ClientLayer, REPLAY_LIMIT, ReplayBody, Routed, TIMEOUT,
     is_rejected_by_all, proof,
 };
+use crate::caller::Caller;
+use crate::clock::{Clock, TokioClock};
 use crate::http_middleware::{Classifier, GuardedBody};
+use crate::pipeline::{CallError, CallErrorKind, Judge, Verdict};
+use crate::retry::Failure;
 use crate::route::Route;
-use crate::{CallError, CallErrorKind, Caller, Clock, Deadline, Failure, Judge, TokioClock, Verdict};
+use crate::timeout::Deadline;
 
 /// A [`ClientLayer`] for any request body, created by [`ClientLayer::with_body`]. `B` is the inner client's body type.
 ///

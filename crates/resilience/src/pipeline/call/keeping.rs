@@ -4,8 +4,9 @@ use std::ops::Deref;
 use std::pin::Pin;
 
 use super::{Call, Operation};
+use crate::clock::TokioClock;
+use crate::pipeline::Pipeline;
 use crate::pipeline::kept::KeptPasses;
-use crate::{Pipeline, TokioClock};
 
 impl<P: Deref<Target = Pipeline<TokioClock>>, Op: Operation, J> Call<P, TokioClock, Op, J> {
     /// Lets gates keep their passes after the response.

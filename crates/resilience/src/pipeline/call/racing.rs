@@ -6,10 +6,11 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use super::{Call, Operation, Phase};
+use crate::clock::Timer;
 use crate::pipeline::flow::Next;
 use crate::pipeline::sleeping::wakes_at;
+use crate::pipeline::{Judge, Pipeline, Verdict};
 use crate::route::{Answer, HedgeAccount, Race, Standing};
-use crate::{Judge, Pipeline, Timer, Verdict};
 
 /// How one of the concurrent attempts of `ClientLayer` has ended.
 pub(super) enum Finish<T, E> {

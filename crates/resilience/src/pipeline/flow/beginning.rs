@@ -9,8 +9,10 @@ use super::super::passage::{Progress, Refusal};
 use super::super::plan::{ATTEMPT, CALL, REQUEST};
 use super::super::{CallContext, Ended, Pipeline};
 use super::{AttemptFailure, Flow, Next, State};
+use crate::clock::Clock;
+use crate::error::{Rejected, RejectedBy};
+use crate::retry::Failure;
 use crate::route::Route;
-use crate::{Clock, Failure, Rejected, RejectedBy};
 
 impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
     /// Begins the call by passing the call's gates.

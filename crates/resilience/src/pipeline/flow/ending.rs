@@ -10,8 +10,10 @@ use super::super::passage::ending_of_answer;
 use super::super::plan::{ATTEMPT, CALL, REQUEST};
 use super::super::{CallError, CallErrorKind, Ended, Pipeline, Verdict};
 use super::{AttemptFailure, Endings, Flow, Next, State};
+use crate::clock::Clock;
+use crate::events::EventKind;
+use crate::retry::{Failure, NoRetry};
 use crate::route::{HedgeAccount, Repeat};
-use crate::{Clock, EventKind, Failure, NoRetry};
 
 impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
     /// Whether the operation failed because of its deadline, allowing for rounding and a network-delay margin.

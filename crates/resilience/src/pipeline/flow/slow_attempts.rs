@@ -9,8 +9,9 @@ use super::super::passage::{Passage, Progress};
 use super::super::plan::REQUEST;
 use super::super::{CallContext, Ended, Pipeline, Verdict};
 use super::Flow;
+use crate::clock::Clock;
+use crate::retry::{Failure, Hint};
 use crate::route::{HEDGE_RECHECK, HedgeAccount, Route};
-use crate::{Clock, Failure, Hint};
 
 impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
     /// The route, if the call's slow attempts are hedged.

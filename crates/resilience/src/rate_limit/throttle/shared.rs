@@ -11,12 +11,14 @@ use pin_project_lite::pin_project;
 use quorate_core::Time;
 
 use super::{Released, Throttle};
+use crate::caller::Caller;
+use crate::clock::Timer;
+use crate::error::{ConfigError, Rejected, RejectedBy};
+use crate::pipeline::{Ended, Gate, GateKind, Pass, Turn};
+use crate::rate_limit::{FairQueueConfig, Quota};
 use crate::sync::{Mutex, MutexGuard, hold};
+use crate::timeout::Deadline;
 use crate::turns::Turns;
-use crate::{
-    Caller, ConfigError, Deadline, Ended, FairQueueConfig, Gate, GateKind, Pass, Quota, Rejected, RejectedBy,
-    Timer, Turn,
-};
 
 /// An async, thread-safe [`Throttle`]: tasks wait for rate-limit permits in a queue that is fair between tenants.
 ///

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use quorate_core::Time;
 
 use super::{Paid, RetryBudget, ThrottleBudget, TokenBudget};
-use crate::Failure;
+use crate::retry::Failure;
 
 /// A shared handle to any kind of retry budget.
 ///

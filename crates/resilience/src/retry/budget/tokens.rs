@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::ConfigError;
+use crate::error::ConfigError;
 use crate::sync::{AtomicU32, Ordering};
 
 /// A retry budget that implements gRPC's retry throttling (proposal A6).
