@@ -42,9 +42,11 @@ impl PacedQueue {
     pub(super) fn admit(&mut self, now: Time, woken: &mut Vec<Waker>) {
         let due = self.slots.partition_point(|slot| slot.due <= now);
         for _ in self.slots.drain(..due) {
-            let waiter = self.order.first().and_then(|entry| self.waiters.remove(&mut self.order, entry));
-            woken.extend(waiter.and_then(|waiter| self.turns.set_answer(waiter, Ok(()))));
+            let entry = self.order.first().expect("each slot has a waiter");
+            let waiter = self.waiters.remove(&mut self.order, entry).expect("the first entry is in the list");
+            woken.extend(self.turns.set_answer(waiter, Ok(())));
         }
+        assert_eq!(self.slots.is_empty(), self.order.first().is_none(), "each waiter has a slot");
         if due > 0 {
             self.wake_first(woken);
         }
