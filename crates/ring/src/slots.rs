@@ -390,27 +390,45 @@ impl Slots {
 
     /// Reindexes the nodes after a change: members first, then former members that still hold slots. Drops the others.
     fn renumber(&mut self) {
-        let mut holds = vec![false; self.ids.len()];
+        // `VACANT` is no index, here and in the last loop.
+        let mut holds_slots = vec![false; self.ids.len()];
         for number in self.owners.iter().chain(&self.replicas) {
-            if let Some(holds) = holds.get_mut(*number as usize) {
+            if let Some(holds) = holds_slots.get_mut(*number as usize) {
                 *holds = true;
             }
         }
-        let member = |id: &NodeId| self.nodes.binary_search_by_key(id, |node| node.id);
-        let holders = || self.ids.iter().zip(&holds).filter(|(_, holds)| **holds).map(|(id, _)| *id);
-        let mut leaving: Vec<NodeId> = holders().filter(|id| member(id).is_err()).collect();
+
+        // A member of weight 0 and a former member count as live while they hold a slot.
+        let mut live = self.nodes.iter().filter(|node| node.weight > 0).count();
+        let mut leaving = Vec::new();
+        for (id, holds) in self.ids.iter().zip(holds_slots) {
+            if !holds {
+                continue;
+            }
+            match self.nodes.binary_search_by_key(id, |node| node.id) {
+                Ok(at) if self.nodes[at].weight > 0 => {}
+                Ok(_) => live += 1,
+                Err(_) => leaving.push(*id),
+            }
+        }
         leaving.sort_unstable();
-        let idle = |id: &NodeId| member(id).is_ok_and(|at| self.nodes[at].weight == 0);
-        let draining = holders().filter(idle).count();
-        let live = self.nodes.iter().filter(|node| node.weight > 0).count() + draining + leaving.len();
-        let left = |id| leaving.binary_search(id).map(|at| self.nodes.len() + at);
-        let number = |id| member(id).or_else(|_| left(id)).map_or(VACANT, |at| at as u32);
-        let numbers: Vec<u32> = self.ids.iter().map(number).collect();
+        self.live = live + leaving.len();
+
+        let mut new_numbers = Vec::with_capacity(self.ids.len());
+        for id in &self.ids {
+            let number = if let Ok(at) = self.nodes.binary_search_by_key(id, |node| node.id) {
+                at as u32
+            } else if let Ok(at) = leaving.binary_search(id) {
+                (self.nodes.len() + at) as u32
+            } else {
+                VACANT
+            };
+            new_numbers.push(number);
+        }
         for number in self.owners.iter_mut().chain(&mut self.replicas) {
-            *number = numbers.get(*number as usize).copied().unwrap_or(VACANT);
+            *number = new_numbers.get(*number as usize).copied().unwrap_or(VACANT);
         }
         self.ids = self.nodes.iter().map(|node| node.id).chain(leaving).collect();
-        self.live = live;
     }
 
     /// Identifies the table that a plan was made for. It is never encoded, so it need not be stable.
