@@ -64,6 +64,7 @@ impl Schema {
     ///
     /// Superseded by [`exact`](Self::exact). A program that writes such a value back resets the field to its default,
     /// which may be `true`.
+    #[deprecated(since = "TBD", note = "use `Schema::exact`")]
     pub const fn strict() -> Self {
         Self { is_strict: true, is_exact: false, removed: &[] }
     }

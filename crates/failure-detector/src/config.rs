@@ -144,13 +144,13 @@ impl Config {
     /// let peer = Monitor::new(&config, Time::ZERO)?;
     /// # Ok::<(), quorate_failure_detector::Error>(())
     /// ```
+    #[doc(alias = "for_mistakes_per_hour")]
     pub fn for_false_positives_per_hour(rate: f64) -> Self {
         Self { aim: Aim::MistakesPerHour(rate), ..Self::default() }
     }
 
-    /// Targets a long-run rate of `mistakes`, which are false positives, per peer per hour.
-    ///
-    /// Superseded by [`for_false_positives_per_hour`](Self::for_false_positives_per_hour), which does the same.
+    #[doc(hidden)]
+    #[deprecated(since = "TBD", note = "renamed to `for_false_positives_per_hour`")]
     pub fn for_mistakes_per_hour(mistakes: f64) -> Self {
         Self::for_false_positives_per_hour(mistakes)
     }

@@ -211,14 +211,13 @@ impl FailureDetector {
     ///
     /// This is only needed when a virtual machine was paused or migrated. Process pauses and system suspend are
     /// detected automatically. `by` is capped at one year.
-    #[doc(alias("VM pause"))]
+    #[doc(alias("VM pause", "stood_still"))]
     pub fn report_pause(&self, by: Duration) {
         self.shared.report_pause(by.min(PAUSE_MAX));
     }
 
-    /// Reports a pause during which the local clocks also stopped.
-    ///
-    /// Superseded by [`report_pause`](Self::report_pause), which does the same.
+    #[doc(hidden)]
+    #[deprecated(since = "TBD", note = "renamed to `report_pause`")]
     pub fn stood_still(&self, by: Duration) {
         self.report_pause(by);
     }

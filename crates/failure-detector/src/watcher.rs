@@ -246,16 +246,15 @@ impl Watcher {
 
     /// Reports a pause of length `by` during which the caller's clock also stopped, such as a VM pause. It is
     /// discounted however short it was. Add `by` to all times passed afterwards.
-    #[doc(alias("VM pause"))]
+    #[doc(alias("VM pause", "stood_still"))]
     pub fn report_pause(&mut self, now: Time, by: Duration) {
         self.advance_time(now);
         self.now += by;
         self.skip(by);
     }
 
-    /// Reports a pause during which the caller's clock also stopped.
-    ///
-    /// Superseded by [`report_pause`](Self::report_pause), which does the same.
+    #[doc(hidden)]
+    #[deprecated(since = "TBD", note = "renamed to `report_pause`")]
     pub fn stood_still(&mut self, now: Time, by: Duration) {
         self.report_pause(now, by);
     }

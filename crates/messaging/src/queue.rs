@@ -68,6 +68,7 @@ impl<T: Payload> Queue<T> {
     ///
     /// # Errors
     /// As [`open_with`](Self::open_with).
+    #[deprecated(since = "TBD", note = "use `attach`, or `open_with` to set the settings")]
     pub async fn open(broker: Arc<dyn Broker>, name: &str) -> Result<Self> {
         Self::open_with(broker, name, TopicConfig::default(), GroupConfig::default()).await
     }

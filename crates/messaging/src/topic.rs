@@ -60,6 +60,7 @@ impl<T: Payload> Topic<T> {
     ///
     /// # Errors
     /// As [`open_with`](Self::open_with).
+    #[deprecated(since = "TBD", note = "use `attach`, or `open_with` to set the settings")]
     pub async fn open(broker: Arc<dyn Broker>, name: &str) -> Result<Self> {
         Self::open_with(broker, name, TopicConfig::default()).await
     }
@@ -112,6 +113,7 @@ impl<T: Payload> Topic<T> {
     ///
     /// # Errors
     /// [`Error::Invalid`] for a bad name, or [`Error::Unsupported`] if the broker cannot read settings.
+    #[doc(alias = "subscribe")]
     pub async fn attach_group(&self, name: &str) -> Result<Group<T>> {
         self.broker.ensure_group(&self.name, name, &GroupConfig::default()).await?;
         Ok(Group::new(self.clone(), name))
@@ -124,7 +126,7 @@ impl<T: Payload> Topic<T> {
     ///
     /// # Errors
     /// As [`group_with`](Self::group_with).
-    #[doc(alias = "subscribe")]
+    #[deprecated(since = "TBD", note = "use `attach_group`, or `group_with` to set the settings")]
     pub async fn group(&self, name: &str) -> Result<Group<T>> {
         self.group_with(name, GroupConfig::default()).await
     }

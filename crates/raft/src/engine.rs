@@ -125,7 +125,7 @@ use crate::types::read_token::ReadToken;
 /// use quorate_raft::storage::{Memory, Storage};
 /// use quorate_raft::Config;
 ///
-/// let config = Config::new(1).bootstrap([1]); // Superseded, but it waits for no peers.
+/// let config = Config::new(1).members([(1, "db1:7000")]);
 /// let mut storage = Memory::new(1);
 /// let mut engine = Engine::new(config, storage.recover()?, BootId::new(1), 7, Time::ZERO)?;
 /// while let Some(now) = engine.deadline().filter(|at| *at < Time::from_millis(5_000)) {

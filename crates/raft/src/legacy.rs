@@ -9,19 +9,19 @@ use crate::types::envelope::{Contents, Envelope};
 use crate::types::error::ConfigError;
 use crate::types::identity::Identity;
 
-/// A sans-IO Raft node with fixed membership, using format 1 on disk and on the wire. [`Engine`] replaces it, and
-/// [`Node`](crate::Node) runs that on Tokio.
+/// A sans-IO Raft node with fixed membership, using format 1 on disk and on the wire.
 ///
-/// [`Engine`] lists the driver's duties. [`Input`] and [`Output`] cannot carry
-/// membership changes, leadership transfer or cluster identity. With this type, set
-/// [`Config::bootstrap`] on a node's first start only: a wiped node that bootstraps again can vote.
+/// Superseded by [`Engine`], which has membership changes, leadership transfer and a cluster identity.
+/// [`Node`](crate::Node) runs an engine on Tokio.
+///
+/// [`Engine`] lists the driver's duties. With this type, set [`Config::bootstrap`] on a node's first start
+/// only: a wiped node that bootstraps again can vote.
 #[derive(Clone, Debug)]
+#[deprecated(since = "TBD", note = "use `Node`, or `engine::Engine` for a driver of your own")]
 pub struct Raft(Engine);
 
 impl Raft {
     /// Creates a node from its recovered state.
-    ///
-    /// Superseded by [`Engine::new`], whose node has membership changes, leadership transfer and a cluster identity.
     ///
     /// `boot` must be new at each start. `seed` randomizes the timeouts and must differ between nodes.
     ///

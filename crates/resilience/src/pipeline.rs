@@ -149,9 +149,9 @@ pub struct CallContext {
     pub may_repeat: bool,
 }
 
-/// The classification of a result by a [`Judge`].
+/// The classification of a result by a [`Judge`]: a success, a failure or [`IGNORE`](Self::IGNORE).
 ///
-/// Pass a classifier such as this one to [`Call::classify`].
+/// A `match` on those three is exhaustive. Pass a classifier such as this one to [`Call::classify`].
 ///
 /// ```
 /// use quorate_resilience::pipeline::{Judge, Verdict};
@@ -168,14 +168,14 @@ pub struct CallContext {
 /// ```
 #[doc(alias("classification"))]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[expect(clippy::manual_non_exhaustive, reason = "the hidden variant is public as `IGNORE`")]
 pub enum Verdict {
     /// The call succeeded.
     Success,
     /// The server or network failed. Circuit breakers count this, even if it is [`Failure::permanent`].
     Failure(Failure),
-    /// An answer that is neither a success nor a failure of the server.
-    ///
-    /// Superseded by [`Verdict::IGNORE`], which is the same value.
+    #[doc(hidden)]
+    #[deprecated(since = "TBD", note = "renamed to `Verdict::IGNORE`")]
     Neither,
 }
 
@@ -185,6 +185,7 @@ impl Verdict {
     ///
     /// It is returned without a retry. Circuit breakers and client-side throttles count it as a success, because
     /// the server has answered. Adaptive limits and timeouts do not sample it, because such an answer may take less work.
+    #[doc(alias = "Neither")]
     pub const IGNORE: Self = Self::Neither;
 }
 

@@ -127,6 +127,7 @@ impl Network {
     }
 
     /// Heals the partition, slowdown and clog with ID `number`.
+    #[doc(alias = "mend")]
     pub fn heal_fault(&mut self, number: u64) {
         self.partitions.remove(&number);
         self.slow.remove(&number);
@@ -134,9 +135,8 @@ impl Network {
         self.recount();
     }
 
-    /// Heals the link fault with this ID.
-    ///
-    /// Superseded by [`heal_fault`](Self::heal_fault).
+    #[doc(hidden)]
+    #[deprecated(since = "TBD", note = "renamed to `heal_fault`")]
     pub fn mend(&mut self, number: u64) {
         self.heal_fault(number);
     }

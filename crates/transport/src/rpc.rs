@@ -82,6 +82,7 @@ impl<Request, Response> Rpc<Request, Response> {
     ///
     /// The two forms cannot call each other. To switch, give the named form another protocol ID. Serve both forms in one release, and
     /// call the named form in the next.
+    #[deprecated(since = "TBD", note = "use `Rpc::named`, so that the types can change")]
     pub const fn new(protocol: ProtocolId) -> Self {
         Self {
             protocol,
@@ -99,6 +100,7 @@ impl<Request, Response> Rpc<Request, Response> {
     /// use quorate_transport::{NodeId, ProtocolId, Rpc, Transport};
     ///
     /// # #[cfg(not(feature = "self-describing"))]
+    /// # #[allow(deprecated_in_future)]
     /// # const GREET: Rpc<String, String> = Rpc::new(ProtocolId::USER);
     /// # #[cfg(feature = "self-describing")]
     /// const GREET: Rpc<String, String> = Rpc::named(ProtocolId::USER);
@@ -140,6 +142,7 @@ impl<Request, Response> Rpc<Request, Response> {
     /// use quorate_transport::{ProtocolId, Registration, Rpc, Transport};
     ///
     /// # #[cfg(not(feature = "self-describing"))]
+    /// # #[allow(deprecated_in_future)]
     /// # const GREET: Rpc<String, String> = Rpc::new(ProtocolId::USER);
     /// # #[cfg(feature = "self-describing")]
     /// const GREET: Rpc<String, String> = Rpc::named(ProtocolId::USER);

@@ -41,7 +41,8 @@ pub(super) async fn start(
 ) -> Result<Leaderless, NodeError> {
     let members = (1..=options.nodes).map(|node| Replica::new(NodeId::new(node)));
     let mut config = configure(NodeId::new(options.id), View::new(options.replicas, members));
-    config.start = if options.found { Start::Found } else { Start::Join }; // Superseded, but `--found` is released.
+    // `--found` decides which nodes bootstrap. A program without such a flag uses `Builder::seed`.
+    config.start = if options.found { Start::Found } else { Start::Join };
     // A small cluster can afford frequent anti-entropy, so a restarted node catches up quickly.
     config.anti_entropy = Some(AntiEntropy { every: Duration::from_secs(1), ..AntiEntropy::default() });
     // Suspected nodes are not waited for. A request that needs one is refused immediately, and nothing is sent.
@@ -187,7 +188,7 @@ mod tests {
         let mut config = configure(node, View::new(1, [Replica::new(node)]));
         config.start = Start::Found;
         let transport = Arc::new(MemoryNetwork::new(ClusterId::new(1)).join(node));
-        let store = Store::start(transport, MemoryStorage::drawn().unwrap(), config).await.unwrap();
+        let store = Store::start(transport, MemoryStorage::random().unwrap(), config).await.unwrap();
         let keyspaces = Keyspaces::of(&store, Level::QUORUM, Duration::from_secs(5)).unwrap();
         keyspaces.latest.put("plain", "1").await.unwrap();
         for value in ["a book", "a pen"] {

@@ -25,6 +25,7 @@ pub(crate) struct Replicated {
     node: Node<Store>,
 }
 
+#[expect(deprecated_in_future, reason = "`--found` promises what `bootstrap` does")]
 pub(super) async fn start(
     options: &NodeOptions,
     directory: PathBuf,
@@ -35,7 +36,7 @@ pub(super) async fn start(
     let refuse_after = Duration::from_millis(options.refuse_after);
     (config.proposal_timeout, config.read_timeout) = (refuse_after, refuse_after);
     if options.found {
-        config = config.bootstrap(1..=options.nodes); // Superseded, but it is what `--found` promises.
+        config = config.bootstrap(1..=options.nodes);
     }
     Replicated::start(config, directory, transport).await
 }
@@ -49,6 +50,7 @@ impl Replicated {
         config.command_bytes_max = COMMAND_BYTES_MAX + STAMP_BYTES_MAX;
         // Clients' reads are linearizable, so none waits for a follower to hear of a commit.
         config.piggyback_commits = true;
+        // With this form, a corrupt log stops the node. `Log::open_healing` rebuilds it from the peers.
         let log =
             tokio::task::spawn_blocking(move || Log::open(directory)).await.map_err(io::Error::other)??;
         let replica = Self { node: Node::start(config, log, Store::default(), transport).await? };
@@ -264,6 +266,7 @@ mod tests {
     use crate::store::{Condition, Deadline, Expiry, Previous};
 
     async fn single(format_version: u8) -> (Replicated, tempfile::TempDir) {
+        #[expect(deprecated_in_future, reason = "as with `--found`")]
         let (mut config, dir) = (Config::new(1).bootstrap([1]), tempfile::tempdir().unwrap());
         config.format_version = format_version;
         let transport = Arc::new(MemoryNetwork::new(1.into()).join(1.into()));

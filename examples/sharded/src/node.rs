@@ -96,6 +96,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), BoxError> {
             std::process::exit(0)
         });
     }
+    // With this form, a corrupt log stops the node. `Log::open_healing` rebuilds it from the peers.
     let log = Log::open(&data).map_err(|error| format!("{}: {error}", data.display()))?;
     if join.is_none() && !bootstrap && log.groups().is_empty() {
         return Err("the data directory is empty; mount it, or pass --join or --bootstrap".into());

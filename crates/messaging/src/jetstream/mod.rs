@@ -133,6 +133,7 @@ impl JetStream {
     /// Uses a connected client of async-nats 0.46.
     ///
     /// Superseded by [`with_connection`](Self::with_connection), which takes the same client, one of 0.53 or a [`Connection`].
+    #[deprecated(since = "TBD", note = "use `with_connection`")]
     pub fn with_client(client: async_nats::Client, config: JetStreamConfig) -> Result<Self> {
         Self::with_connection(client, config)
     }

@@ -319,9 +319,10 @@ impl Default for AntiEntropy {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize), serde(rename_all = "snake_case"))]
 pub enum Start {
-    /// Bootstrap a new cluster. Use it only on the first start of the initial members.
+    /// For a cluster without a seed: bootstrap a new cluster. Use it only on the first start of the initial
+    /// members, or of nodes that were restored from their own backups.
     ///
-    /// Superseded by `Builder::seed`, which can stay in the config.
+    /// Most programs use `Builder::seed` instead, which can stay in the config.
     #[doc(alias = "bootstrap")]
     Found,
     /// Join as a new node or after losing the storage. The node catches up by state transfer before it serves reads or

@@ -69,7 +69,7 @@ impl Engine {
         seed: u64,
         now: Time,
     ) -> Result<Self, ConfigError> {
-        config.validate()?;
+        config.check()?;
         let has_log = recovered.last > 0;
         let mut state = State::new(config, recovered, boot, seed, now)?;
         if state.config.format_version == 1 {

@@ -70,7 +70,7 @@ pub use transport::{RAFT_PROTOCOL, TransportGroups, TransportLinks};
 ///     }
 ///     fn stop(&self) { self.0.stop() }
 /// }
-/// # let (config, storage) = (Config::new(1).bootstrap([1]), Memory::new(1));
+/// # let (config, storage) = (Config::new(1).members([(1, "memory:1")]), Memory::new(1));
 /// # let (hub, machine) = (MemoryHub::new(), Register::default());
 ///
 /// let links = Arc::new(Filter(hub.links(1)));

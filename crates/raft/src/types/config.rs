@@ -386,6 +386,7 @@ impl Config {
     /// [`bootstrap_requires_all`](Config::bootstrap_requires_all) to rule that out.
     ///
     /// In format 1, which includes [`Raft`](crate::Raft), start a node with a lost disk without a list.
+    #[deprecated(since = "TBD", note = "use `seed` or `members`")]
     pub fn bootstrap<N: Into<NodeId>>(mut self, voters: impl IntoIterator<Item = N>) -> Self {
         self.bootstrap = Some(voters.into_iter().collect());
         self
@@ -403,8 +404,7 @@ impl Config {
     #[doc(hidden)]
     #[must_use]
     pub fn bootstrap_alone(self) -> Self {
-        let node = self.node;
-        Self { grows: true, ..self.bootstrap([node]) }
+        Self { grows: true, bootstrap: Some(Membership::from_iter([self.node])), ..self }
     }
 
     /// For `quorate-sharded`, on one voter of a group that starts from a `recovery::Founding`.
@@ -425,6 +425,7 @@ impl Config {
     /// # Errors
     ///
     /// [`ConfigError`] names the first invalid field.
+    #[deprecated(since = "TBD", note = "use `check`")]
     pub fn validate(&self) -> Result<(), ConfigError> {
         Ok(self.check()?)
     }

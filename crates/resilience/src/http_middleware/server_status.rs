@@ -30,6 +30,6 @@ impl<B, E> Judge<Response<B>, E> for ByServerStatus {
                 )
                 || response.extensions().get::<Rejected>().is_some()
         });
-        if is_ignored { Verdict::Neither } else { ByStatus.judge(result) }
+        if is_ignored { Verdict::IGNORE } else { ByStatus.judge(result) }
     }
 }

@@ -102,10 +102,10 @@ pub(super) fn classify(status: u16, grpc_status: Option<&str>, headers: &HeaderM
         (200, Some("8" | "14")) | (429 | 503, _) => transient.for_load(),
         // gRPC's UNKNOWN, DEADLINE_EXCEEDED, INTERNAL and DATA_LOSS.
         (200, Some("2" | "4" | "13" | "15")) => Failure::permanent(Outcome::Unknown),
-        (200, Some(status)) if status != "0" => return Verdict::Neither,
+        (200, Some(status)) if status != "0" => return Verdict::IGNORE,
         (..400, _) => return Verdict::Success,
         // The request is at fault, except after 408 Request Timeout.
-        (400..=407 | 409..=499 | 501 | 505, _) => return Verdict::Neither,
+        (400..=407 | 409..=499 | 501 | 505, _) => return Verdict::IGNORE,
         _ => transient,
     };
     Verdict::Failure(match text(headers, "grpc-retry-pushback-ms") {

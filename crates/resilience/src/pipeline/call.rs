@@ -314,7 +314,7 @@ where
     /// # Ok(())
     /// # }
     /// ```
-    #[doc(alias("retry_if"))]
+    #[doc(alias("retry_if", "judged"))]
     pub fn classify<J2>(self, judge: J2) -> Call<P, C, Op, J2>
     where
         J2: Fn(&Result<Op::Output, Op::Error>) -> Verdict,
@@ -324,6 +324,7 @@ where
 
     /// Sets any [`Judge`], such as [`ByCallError`](crate::ByCallError), as the result classifier. For closures,
     /// [`classify`](Self::classify) infers the argument type.
+    #[doc(alias = "judged_by")]
     pub fn classify_with<J2>(self, judge: J2) -> Call<P, C, Op, J2>
     where
         J2: Judge<Op::Output, Op::Error>,
@@ -332,9 +333,8 @@ where
         Call { request, hedges, race, sleep, sleep_until, op, judge, phase, settled, earlier, flow }
     }
 
-    /// Sets the result classifier.
-    ///
-    /// Superseded by [`classify`](Self::classify), which does the same.
+    #[doc(hidden)]
+    #[deprecated(since = "TBD", note = "renamed to `classify`")]
     pub fn judged<J2>(self, judge: J2) -> Call<P, C, Op, J2>
     where
         J2: Fn(&Result<Op::Output, Op::Error>) -> Verdict,
@@ -342,9 +342,8 @@ where
         self.classify(judge)
     }
 
-    /// Sets the result classifier.
-    ///
-    /// Superseded by [`classify_with`](Self::classify_with), which does the same.
+    #[doc(hidden)]
+    #[deprecated(since = "TBD", note = "renamed to `classify_with`")]
     pub fn judged_by<J2>(self, judge: J2) -> Call<P, C, Op, J2>
     where
         J2: Judge<Op::Output, Op::Error>,

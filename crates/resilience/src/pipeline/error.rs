@@ -162,7 +162,7 @@ impl<E> CallError<E> {
     pub fn outcome(&self) -> Outcome {
         match self.verdict {
             Verdict::Failure(failure) => failure.outcome(),
-            Verdict::Success | Verdict::Neither => Outcome::Unknown,
+            Verdict::Success | Verdict::IGNORE => Outcome::Unknown,
         }
     }
 

@@ -234,6 +234,7 @@ where
     }
 
     /// Sets a closure as the result classifier; see [`Call::classify`].
+    #[doc(alias = "judged")]
     pub fn classify<J2>(self, judge: J2) -> FallbackCall<P, C, Op, J2, F, Fut>
     where
         J2: Fn(&Result<Op::Output, Op::Error>) -> Verdict,
@@ -242,6 +243,7 @@ where
     }
 
     /// Sets any [`Judge`] as the result classifier; see [`Call::classify_with`].
+    #[doc(alias = "judged_by")]
     pub fn classify_with<J2>(self, judge: J2) -> FallbackCall<P, C, Op, J2, F, Fut>
     where
         J2: Judge<Op::Output, Op::Error>,
@@ -249,9 +251,8 @@ where
         FallbackCall::new(self.call.classify_with(judge), self.fallback)
     }
 
-    /// Sets the result classifier.
-    ///
-    /// Superseded by [`classify`](Self::classify), which does the same.
+    #[doc(hidden)]
+    #[deprecated(since = "TBD", note = "renamed to `classify`")]
     pub fn judged<J2>(self, judge: J2) -> FallbackCall<P, C, Op, J2, F, Fut>
     where
         J2: Fn(&Result<Op::Output, Op::Error>) -> Verdict,
@@ -259,9 +260,8 @@ where
         self.classify(judge)
     }
 
-    /// Sets the result classifier.
-    ///
-    /// Superseded by [`classify_with`](Self::classify_with), which does the same.
+    #[doc(hidden)]
+    #[deprecated(since = "TBD", note = "renamed to `classify_with`")]
     pub fn judged_by<J2>(self, judge: J2) -> FallbackCall<P, C, Op, J2, F, Fut>
     where
         J2: Judge<Op::Output, Op::Error>,

@@ -281,7 +281,7 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         self.has_operation_run &= needs_time || self.plan.needs_end_time;
         let now = self.now();
         let failure = match verdict {
-            Verdict::Success | Verdict::Neither => {
+            Verdict::Success | Verdict::IGNORE => {
                 let ended = if verdict == Verdict::Success { Ended::Success } else { Ended::Abandoned };
                 return Next::Over(self.answered(hedge, result, ended));
             }

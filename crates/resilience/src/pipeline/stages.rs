@@ -178,14 +178,14 @@ impl Stages {
     }
 
     /// Adds a fixed concurrency limit that queues excess calls.
+    #[doc(alias = "bulkhead_line")]
     #[must_use]
     pub fn queued_bulkhead(self, bulkhead: Arc<Bulkhead>) -> Self {
         self.gate("bulkhead line", Arc::new(QueuedBulkhead::new(bulkhead)))
     }
 
-    /// Adds a fixed concurrency limit that queues excess calls.
-    ///
-    /// Superseded by [`queued_bulkhead`](Self::queued_bulkhead), which does the same.
+    #[doc(hidden)]
+    #[deprecated(since = "TBD", note = "renamed to `queued_bulkhead`")]
     #[must_use]
     pub fn bulkhead_line(self, bulkhead: Arc<Bulkhead>) -> Self {
         self.queued_bulkhead(bulkhead)

@@ -222,6 +222,7 @@ impl<P: Program> Cluster<P> {
     }
 
     /// Heals the link fault with this ID.
+    #[doc(alias = "mend")]
     pub fn heal_fault(&self, number: u64) {
         self.event(StepKind::Network, number);
         self.0.trace.record(|| What::Mended { number });
@@ -229,9 +230,8 @@ impl<P: Program> Cluster<P> {
         self.refresh();
     }
 
-    /// Heals the link fault with this ID.
-    ///
-    /// Superseded by [`heal_fault`](Self::heal_fault).
+    #[doc(hidden)]
+    #[deprecated(since = "TBD", note = "renamed to `heal_fault`")]
     pub fn mend(&self, number: u64) {
         self.heal_fault(number);
     }

@@ -35,6 +35,7 @@ impl<N: Node> World<N> {
     }
 
     /// Heals the link fault with this ID. Does nothing if it is already healed.
+    #[doc(alias = "mend")]
     pub fn heal_fault(&mut self, number: u64) {
         if self.network.has(number) {
             self.trace.event(self.now, StepKind::Network.code(), number);
@@ -43,9 +44,8 @@ impl<N: Node> World<N> {
         }
     }
 
-    /// Heals the link fault with this ID.
-    ///
-    /// Superseded by [`heal_fault`](Self::heal_fault).
+    #[doc(hidden)]
+    #[deprecated(since = "TBD", note = "renamed to `heal_fault`")]
     pub fn mend(&mut self, number: u64) {
         self.heal_fault(number);
     }

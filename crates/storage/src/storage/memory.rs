@@ -42,6 +42,7 @@ impl MemoryStorage {
     /// # Errors
     ///
     /// Fails if the system's random number generator fails.
+    #[doc(alias = "drawn")]
     #[cfg(feature = "driver")]
     #[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
     pub fn random() -> Result<Self, StorageError> {
@@ -54,13 +55,8 @@ impl MemoryStorage {
         Ok(Self::new(StoreId::new(u128::from_le_bytes(id))))
     }
 
-    /// Creates empty storage with a random [`StoreId`].
-    ///
-    /// Superseded by [`random`](Self::random), which does the same.
-    ///
-    /// # Errors
-    ///
-    /// As for [`random`](Self::random).
+    #[doc(hidden)]
+    #[deprecated(since = "TBD", note = "renamed to `random`")]
     #[cfg(feature = "driver")]
     #[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
     pub fn drawn() -> Result<Self, StorageError> {

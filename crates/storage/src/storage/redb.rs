@@ -154,6 +154,7 @@ impl Redb {
     /// # Errors
     ///
     /// Fails if the database cannot be read or is [corrupt](Self#corruption).
+    #[deprecated(since = "TBD", note = "use `open` or `open_with`")]
     pub fn new(mut database: Database) -> Result<Self, StorageError> {
         let (was_intact, database) = guarded("opening", move || Ok((database.check_integrity()?, database)))?;
         if !was_intact {

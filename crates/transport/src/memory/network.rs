@@ -114,6 +114,7 @@ impl MemoryNetwork {
     }
 
     /// Heals all partitions.
+    #[doc(alias = "mend_all")]
     pub fn heal_all(&self) {
         let mut net = self.0.lock();
         for (from, to) in std::mem::take(&mut net.cuts) {
@@ -143,6 +144,7 @@ impl MemoryNetwork {
     }
 
     /// Heals the partition between two nodes.
+    #[doc(alias = "mend")]
     pub fn heal(&self, a: NodeId, b: NodeId) {
         let mut net = self.0.lock();
         for (from, to) in [(a, b), (b, a)] {
@@ -202,16 +204,14 @@ impl MemoryNetwork {
         self.0.lock().seeds.insert(seed.to_owned(), addresses);
     }
 
-    /// Heals the partition between two nodes.
-    ///
-    /// Superseded by [`heal`](Self::heal).
+    #[doc(hidden)]
+    #[deprecated(since = "TBD", note = "renamed to `heal`")]
     pub fn mend(&self, a: NodeId, b: NodeId) {
         self.heal(a, b);
     }
 
-    /// Heals all partitions.
-    ///
-    /// Superseded by [`heal_all`](Self::heal_all).
+    #[doc(hidden)]
+    #[deprecated(since = "TBD", note = "renamed to `heal_all`")]
     pub fn mend_all(&self) {
         self.heal_all();
     }

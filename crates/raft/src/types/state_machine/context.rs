@@ -66,6 +66,7 @@ impl ApplyContext {
     ///
     /// It adds up the leader's monotonic time between the stamps of each term, so it stands still from one
     /// leader's last stamp to the next leader's first.
+    #[deprecated(since = "TBD", note = "use `lease_clock`, from a new application version on")]
     pub fn elapsed(&self) -> Duration {
         Duration::from_nanos(self.elapsed_nanos)
     }

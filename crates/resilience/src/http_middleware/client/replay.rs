@@ -214,7 +214,7 @@ impl<B> Judge<Response<B>, Failed> for ByAttempt {
     fn judge(&self, result: &Result<Response<B>, Failed>) -> Verdict {
         let verdict = match result {
             Ok(response) => (self.classify)(response.status(), response.headers()),
-            Err(_) if self.body.has_failed() => Verdict::Neither,
+            Err(_) if self.body.has_failed() => Verdict::IGNORE,
             Err(failed) if is_rejected_by_all(&failed.error, &self.route) => {
                 Verdict::Failure(failed.failure.made_permanent())
             }

@@ -113,7 +113,7 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         self.state = State::Finished;
         self.emit(EventKind::Succeeded { attempts: self.retry.made, hedged: hedge.is_some() });
         result.map_err(|error| {
-            let verdict = if ended == Ended::Success { Verdict::Success } else { Verdict::Neither };
+            let verdict = if ended == Ended::Success { Verdict::Success } else { Verdict::IGNORE };
             self.error(CallErrorKind::Failed(error), verdict, None)
         })
     }

@@ -80,7 +80,7 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
                 let (failure, _) = self.record_failure(hedge, now, failure, true);
                 self.replace_failed_attempt(now, &failure);
             }
-            Some(Verdict::Success | Verdict::Neither) | None => {
+            Some(Verdict::Success | Verdict::IGNORE) | None => {
                 self.leave_request(hedge, now, Ended::Abandoned)
             }
         }
