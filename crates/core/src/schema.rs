@@ -20,7 +20,10 @@ pub use self::vocabulary::{Misfit, Shape, ShapeKind, Vocabulary};
 
 /// Says what happens when a stored value has a field that the program's type lacks, as after a removal or a rename.
 ///
-/// Use [`exact`](Self::exact). The default is [`lenient`](Self::lenient), which drops the field.
+/// | For | Use | Such a field |
+/// |---|---|---|
+/// | a state, a command, or a value that you write back | [`exact`](Self::exact) | is an error |
+/// | a reader that needs only some fields | [`lenient`](Self::lenient), the default | is dropped |
 ///
 /// ```
 /// use quorate_core::Schema;
@@ -53,7 +56,8 @@ pub struct Schema {
 }
 
 impl Schema {
-    /// Refuses a value with a field that the type lacks, unless the field is declared as [`removed`](Self::removed).
+    /// For a state, a command, or a value that you write back: refuses a value with a field that the type
+    /// lacks, unless the field is declared as [`removed`](Self::removed).
     ///
     /// The field's value does not matter: `false`, zero and `None` are data too.
     pub const fn exact() -> Self {
@@ -69,8 +73,11 @@ impl Schema {
         Self { is_strict: true, is_exact: false, removed: &[] }
     }
 
-    /// Drops a field that the type lacks. It reports the field, unless that is declared as [`removed`](Self::removed) or is
-    /// zero, `false`, `None` or empty. Use it for a reader that needs only some fields and never writes the value back.
+    /// For a reader that needs only some fields and never writes the value back: drops a field that the type
+    /// lacks.
+    ///
+    /// It reports the field, unless that is declared as [`removed`](Self::removed) or is zero, `false`,
+    /// `None` or empty.
     pub const fn lenient() -> Self {
         Self { is_strict: false, is_exact: false, removed: &[] }
     }

@@ -1,12 +1,18 @@
 //! The calls of a local or remote user, and what is built on them.
 
-pub(crate) mod batch;
-mod exempt;
+// Rustdoc lists the methods of `Kv` in the order of these modules. The blank lines keep rustfmt from sorting
+// them.
 pub(crate) mod kv;
-pub(crate) mod lease;
+pub(crate) mod update;
+
 mod lease_calls;
 pub mod lock;
 pub(crate) mod mirror;
+
+mod limits;
+
+pub(crate) mod batch;
+mod exempt;
+pub(crate) mod lease;
 pub(crate) mod scan;
-pub(crate) mod update;
 pub(crate) mod watch;

@@ -51,7 +51,14 @@ use crate::types::message::{
 
 /// Where a [`Member`](crate::Member) keeps its copy of the data. It is the Raft state machine.
 ///
-/// The Raft log makes writes durable in both cases. Members of one cluster may differ, and a backup restores to either.
+/// | For | Use |
+/// |---|---|
+/// | data that fits in memory | [`in_memory`](Self::in_memory) |
+/// | data on disk, in a cluster | `open_healing` (feature `redb`) |
+/// | data on disk, on a single node | `open` (feature `redb`) |
+///
+/// The Raft log makes writes durable in each case. Members of one cluster may differ, and a backup restores
+/// to memory or to disk.
 pub struct Store {
     machine: Machine,
     pub(crate) options: Options,
@@ -85,18 +92,19 @@ struct Machine {
 }
 
 impl Store {
-    /// An empty store in memory. A restart rebuilds it from the log's snapshot and entries.
+    /// For data that fits in memory: an empty store, which a restart rebuilds from the log's snapshot and
+    /// entries.
     pub fn in_memory() -> Self {
         Self::on(Tables::default())
     }
 
-    /// Opens or creates a store in a redb file, for data that is larger than memory. The call blocks.
+    /// For a single node: opens or creates a store in a redb file, which can be larger than memory. The call
+    /// blocks.
     ///
     /// `cache_bytes` is the memory to spend on caching. redb gets a quarter of it, because per-thread allocator arenas
     /// multiply its cache. The file belongs to one Raft log: keep, move and delete them together.
     ///
-    /// A file of release 0.1.2 is verified and converted, after which that
-    /// release refuses it. In a cluster, prefer [`open_healing`](Self::open_healing), which rebuilds a corrupt or lost file from a peer.
+    /// A file of release 0.1.2 is verified and converted, after which that release refuses it.
     ///
     /// # Errors
     ///
@@ -107,8 +115,8 @@ impl Store {
         Self::on_disk(path.as_ref(), cache_bytes, false)
     }
 
-    /// Like [`open`](Self::open), but a member whose file is corrupt or lost starts, and
-    /// [copies the data from a peer](crate::manual::operations#damage).
+    /// For a member of a cluster: like [`open`](Self::open), but a member whose file is corrupt or lost
+    /// starts, and [copies the data from a peer](crate::manual::operations#damage).
     ///
     /// Both forms keep a file `NAME.marker` beside the store. Without it, a missing file counts as a wrong path.
     ///

@@ -9,6 +9,9 @@ use crate::Error;
 
 /// The seeds, metadata and timing of a node. The defaults suit a LAN.
 ///
+/// Most deployments set only [`seeds`](Self::seeds) and [`metadata`](Self::metadata). On a WAN, also call
+/// [`with_probe_interval`](Self::with_probe_interval).
+///
 /// Nodes need not agree on any field. Give them the same timing, or the least patient nodes decide when a member has
 /// failed. Each interval and timeout must be between 1 ms and 30 days. Below, `n` is the number of members.
 ///

@@ -1,4 +1,4 @@
-//! Wire format of the multi-leader protocol. Version 1 is stable.
+//! For custom drivers: the wire format of the multi-leader protocol. Version 1 is stable.
 //!
 //! Integers are little-endian. The header holds the version (1 byte), message kind (1) and request ID (8). The kind's
 //! fields follow. Byte strings and version vectors have a 4-byte length prefix.

@@ -11,6 +11,15 @@ use crate::error::StartError;
 
 /// The limits and timeouts of an [`Endpoint`](crate::Endpoint). The defaults suit a cluster in one region.
 ///
+/// Most deployments set at most these fields:
+///
+/// | Field | Set it |
+/// |---|---|
+/// | [`body_max`](Self::body_max) | for messages over 4 MiB |
+/// | [`connections_max`](Self::connections_max) | for over 1,024 connections of peers and clients |
+/// | [`bulk_window`](Self::bulk_window) | for fast transfers between regions |
+/// | [`silence_max`](Self::silence_max) | to close a dead connection sooner or later |
+///
 /// Durations must be above zero and at most one day. Counts and sizes must be at least 1 unless a range is given.
 ///
 /// ```

@@ -14,23 +14,24 @@
 mod node;
 
 mod kinds;
-
-mod deletion;
-mod operations;
-mod status;
 mod stopping;
 
 mod handles;
+
+mod calls;
 #[cfg(feature = "kv-redb")]
 mod jobs;
-
-#[cfg(feature = "kv-redb")]
-mod backups;
-mod calls;
 #[cfg(feature = "resilience-distributed")]
 mod rate_limits;
 
+#[cfg(feature = "kv-redb")]
+mod backups;
+mod operations;
+mod status;
+
 mod agreement;
+mod deletion;
+
 mod config;
 mod settings;
 

@@ -1,4 +1,4 @@
-//! The hinted-handoff queue.
+//! For custom drivers, and stores that choose where to keep hints: the hinted-handoff queue and its logs.
 
 mod log;
 mod memory;

@@ -16,17 +16,20 @@ pub(crate) mod crdt;
 
 mod keyspaces;
 mod lifecycle;
+
+mod drain;
 #[cfg(feature = "procedures")]
 mod procedures;
 
-#[cfg(feature = "backup")]
-mod backup;
-mod drain;
 #[cfg(all(feature = "backup", feature = "scan"))]
 pub(crate) mod export;
-mod members;
+
+#[cfg(feature = "backup")]
+mod backup;
 #[cfg(feature = "backup")]
 mod verify;
+
+mod members;
 
 mod commands;
 mod conflicts;

@@ -1,4 +1,4 @@
-//! Conformance tests for implementations of [`Storage`].
+//! For authors of a [`Storage`]: conformance tests.
 //!
 //! Implement [`Subject`] to open and crash your storage, and call [`storage`] in a test. It runs fixed cases,
 //! and compares random sequences of writes and crashes with a model. It does not corrupt stored data, so test

@@ -1,4 +1,4 @@
-//! The sans-IO protocol engine, for custom drivers and simulators. Most programs use `Node` instead.
+//! For custom drivers and simulators: the sans-IO protocol engine. Most programs use `Node` instead.
 
 // To read Raft itself, start at `consensus`. `parts` lists the operational parts around it. `Engine` passes each input to one
 // of the two (this file and `dispatch`), and turns the result into outputs (`flush`).

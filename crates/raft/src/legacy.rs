@@ -1,4 +1,4 @@
-//! Superseded items, which keep working. Each says what replaces it.
+//! For programs of earlier releases: superseded items, which keep working. Each says what replaces it.
 
 use quorate_core::{BootId, Core, Time};
 

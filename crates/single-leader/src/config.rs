@@ -8,6 +8,15 @@ pub use quorate_core::{Checkable, InvalidConfig};
 use quorate_storage::internal::config::{Broken, first_broken};
 
 /// Configuration of one node of a single-leader group.
+///
+/// Most deployments set only these fields:
+///
+/// | Field | Set it |
+/// |---|---|
+/// | [`start`](Self::start) | on a new group's first start, with [`founded_by`](Self::founded_by) |
+/// | [`acknowledge`](#structfield.acknowledge) | to choose which followers must have a write |
+/// | [`log_bytes_max`](Self::log_bytes_max) | if a follower may miss over 64 MiB of writes |
+/// | [`resend_after`](Self::resend_after) | if a round trip takes over 20 ms |
 #[derive(Clone, Debug)]
 pub struct Config {
     /// This node's ID.

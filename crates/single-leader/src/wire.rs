@@ -1,4 +1,4 @@
-//! Wire format of the single-leader protocol. Version 1 is stable.
+//! For custom drivers: the wire format of the single-leader protocol. Version 1 is stable.
 //!
 //! Integers are little-endian. The header holds the version (1 byte), message kind (1), log ID (16), the sender's store
 //! ID (16) and process incarnation (8), and the epoch's number (8) and store ID (16). The kind's fields follow,

@@ -153,6 +153,7 @@ pub fn cases<S: Subject>(mut fresh: impl FnMut(u64) -> S) {
 /// # Panics
 ///
 /// If the storage violates a rule. The message gives the seed and the contents found.
+#[doc(alias = "crash test")]
 pub fn lives<S: Subject>(seeds: Range<u64>, mut fresh: impl FnMut(u64) -> S) {
     for seed in seeds {
         life::check(&mut fresh(seed), seed);

@@ -1,4 +1,4 @@
-//! The [`Kv`] handle with its reads and writes. The sibling modules add leases, locks and updates.
+//! The [`Kv`] handle with its reads and writes. The sibling modules add updates, leases, locks and limits.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::Backoff;
-use quorate_raft::client::{Admin, Client, ClientError, Consistency, Server};
+use quorate_raft::client::{Client, ClientError, Consistency, Server};
 use quorate_raft::feed::Subscription;
 use quorate_raft::session::ReadToken;
 use quorate_raft::state_machine::Schema;
@@ -23,7 +23,7 @@ use crate::types::message::{
 };
 use crate::types::txn::{Compare, TxnResult};
 use crate::types::wire::{self, Wire};
-use crate::{Condition, Entry, Error, Keys, LeaseId, Limits, Op, Revision, Scan, Store, Txn, Usage, Watch};
+use crate::{Condition, Entry, Error, Keys, LeaseId, Op, Revision, Scan, Store, Txn, Watch};
 
 /// The store's API, from a [`Member`](crate::Member) or from [`connect`](Self::connect). Clones share the connection.
 ///
@@ -54,6 +54,7 @@ pub struct Kv {
     pub(super) services: Option<Arc<Services>>,
 }
 
+/// # Connecting
 impl Kv {
     /// Creates a client of the members behind `seed`: a DNS name, or addresses separated by commas. It connects on first
     /// use. For other settings, convert a [`Client`].
@@ -114,6 +115,14 @@ impl Kv {
         Ok(Self { is_batching: true, ..self.clone() })
     }
 
+    /// Frees this client's idle sessions in the cluster, which otherwise expire or are evicted.
+    pub async fn close(&self) -> Result<(), Error> {
+        Ok(self.client.close().await?)
+    }
+}
+
+/// # Reads and writes
+impl Kv {
     /// Reads a key.
     ///
     /// ```
@@ -147,45 +156,6 @@ impl Kv {
         }
     }
 
-    /// Reads a key, and the store's revision at that moment. [`watch_from`](Self::watch_from) the next revision misses no change.
-    pub async fn get_with_revision(&self, key: impl AsRef<[u8]>) -> Result<(Option<Entry>, Revision), Error> {
-        Size::Key.check(key.as_ref().len() as u64)?;
-        let mut page = self.scan_page(self.consistency, Keys::one(key), None, 1, true).await?;
-        Ok((page.entries.pop(), page.current))
-    }
-
-    /// Reads and [decodes](Entry::decode) a typed value. It ignores the stored fields that `T` lacks, such as those of a newer release.
-    ///
-    /// To change a value, use [`update`](Self::update), which keeps those fields.
-    ///
-    /// ```
-    /// use quorate_kv::{Error, Kv};
-    ///
-    /// #[derive(serde::Serialize, serde::Deserialize)]
-    /// struct User {
-    ///     name: String,
-    /// }
-    ///
-    /// async fn load(kv: &Kv) -> Result<Option<User>, Error> {
-    ///     kv.get_typed("users/7").await
-    /// }
-    /// ```
-    pub async fn get_typed<T: DeserializeOwned>(&self, key: impl AsRef<[u8]>) -> Result<Option<T>, Error> {
-        self.get(key).await?.map(|entry| entry.decode()).transpose()
-    }
-
-    /// Like [`get_typed`](Self::get_typed), but [applies `schema`](Entry::decode_checked) to stored fields that `T` lacks.
-    ///
-    /// Under [`Schema::exact`], it fails for a value to which a newer release has added a field. Use it only where the program must see
-    /// the whole value, as when it copies that value to another key.
-    pub async fn get_checked<T: Serialize + DeserializeOwned>(
-        &self,
-        key: impl AsRef<[u8]>,
-        schema: Schema,
-    ) -> Result<Option<T>, Error> {
-        self.get(key).await?.map(|entry| entry.decode_checked(schema)).transpose()
-    }
-
     /// Puts a value, and returns the new revision. It takes the key off any lease.
     ///
     /// ```
@@ -214,71 +184,6 @@ impl Kv {
         }
     }
 
-    /// [Encodes](crate::encode) and puts a typed value.
-    ///
-    /// ```
-    /// use quorate_kv::{Error, Kv};
-    ///
-    /// #[derive(serde::Serialize, serde::Deserialize)]
-    /// struct User {
-    ///     name: String,
-    /// }
-    ///
-    /// async fn save(kv: &Kv, user: &User) -> Result<(), Error> {
-    ///     kv.put_typed("users/7", user).await?;
-    ///     Ok(())
-    /// }
-    /// ```
-    pub async fn put_typed<T: Serialize + DeserializeOwned>(
-        &self,
-        key: impl AsRef<[u8]>,
-        value: &T,
-    ) -> Result<Revision, Error> {
-        self.put(key, crate::encode(value)?).await
-    }
-
-    /// Puts a value that is deleted when the lease ends. It fails with [`Error::LeaseNotFound`] if that has ended.
-    #[doc(alias("ttl", "expire"))]
-    pub async fn put_with_lease(
-        &self,
-        key: impl AsRef<[u8]>,
-        value: impl AsRef<[u8]>,
-        lease: LeaseId,
-    ) -> Result<Revision, Error> {
-        Ok(self.txn(Txn::new().then(Op::put_with_lease(key, value, lease))).await?.revision)
-    }
-
-    /// Puts a value if the key does not exist. Returns whether it did so.
-    pub async fn put_if_absent(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<bool, Error> {
-        Ok(self.txn(Txn::new().when(Condition::absent(&key)).then(Op::put(key, value))).await?.succeeded)
-    }
-
-    /// Puts a value if the key has the `expected` one. Returns whether it did so.
-    ///
-    /// Like [`put`](Self::put), it takes the key off any lease. Both values count towards the size of a transaction. To
-    /// keep a lease or to replace a large value, use [`txn`](Self::txn) with [`Condition::unchanged`].
-    ///
-    /// It compares bytes, and equal typed values can have different encodings. Change those with [`update`](Self::update).
-    ///
-    /// ```
-    /// use quorate_kv::{Error, Kv};
-    ///
-    /// /// Returns false if the job was not queued, as when another worker came first.
-    /// async fn claim(kv: &Kv) -> Result<bool, Error> {
-    ///     kv.compare_and_set("jobs/7/state", "queued", "running").await
-    /// }
-    /// ```
-    #[doc(alias("cas", "compare_and_swap"))]
-    pub async fn compare_and_set(
-        &self,
-        key: impl AsRef<[u8]>,
-        expected: impl AsRef<[u8]>,
-        value: impl AsRef<[u8]>,
-    ) -> Result<bool, Error> {
-        let txn = Txn::new().when(Condition::value(&key, Compare::Equal, expected)).then(Op::put(key, value));
-        Ok(self.txn(txn).await?.succeeded)
-    }
-
     /// Deletes a key, a prefix or a range, in one revision. Returns the number of deleted keys.
     ///
     /// For more than [16 MiB](Size::Deletions), use [`delete_in_parts`](Self::delete_in_parts).
@@ -295,6 +200,24 @@ impl Kv {
     /// ```
     pub async fn delete(&self, keys: impl Into<Keys>) -> Result<u64, Error> {
         Ok(self.txn(Txn::new().then(Op::delete(keys))).await?.results.iter().map(|result| result.count).sum())
+    }
+
+    /// Reads a key, and the store's revision at that moment. [`watch_from`](Self::watch_from) the next revision misses no change.
+    pub async fn get_with_revision(&self, key: impl AsRef<[u8]>) -> Result<(Option<Entry>, Revision), Error> {
+        Size::Key.check(key.as_ref().len() as u64)?;
+        let mut page = self.scan_page(self.consistency, Keys::one(key), None, 1, true).await?;
+        Ok((page.entries.pop(), page.current))
+    }
+
+    /// Puts a value that is deleted when the lease ends. It fails with [`Error::LeaseNotFound`] if that has ended.
+    #[doc(alias("ttl", "expire"))]
+    pub async fn put_with_lease(
+        &self,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+        lease: LeaseId,
+    ) -> Result<Revision, Error> {
+        Ok(self.txn(Txn::new().then(Op::put_with_lease(key, value, lease))).await?.revision)
     }
 
     /// Deletes a prefix or a range of any size, in key order, with one revision for each part of up to about 4 MiB. Returns the
@@ -330,7 +253,10 @@ impl Kv {
         let count = if page.entries.is_empty() { 0 } else { self.delete(part).await? };
         Ok((count, page.next.map(|next| scan::from_key(&keys, &next))))
     }
+}
 
+/// # Transactions and conditional writes
+impl Kv {
     /// Runs a transaction. If any operation fails, none takes effect.
     ///
     /// ```
@@ -365,6 +291,40 @@ impl Kv {
         }
     }
 
+    /// Puts a value if the key does not exist. Returns whether it did so.
+    pub async fn put_if_absent(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<bool, Error> {
+        Ok(self.txn(Txn::new().when(Condition::absent(&key)).then(Op::put(key, value))).await?.succeeded)
+    }
+
+    /// Puts a value if the key has the `expected` one. Returns whether it did so.
+    ///
+    /// Like [`put`](Self::put), it takes the key off any lease. Both values count towards the size of a transaction. To
+    /// keep a lease or to replace a large value, use [`txn`](Self::txn) with [`Condition::unchanged`].
+    ///
+    /// It compares bytes, and equal typed values can have different encodings. Change those with [`update`](Self::update).
+    ///
+    /// ```
+    /// use quorate_kv::{Error, Kv};
+    ///
+    /// /// Returns false if the job was not queued, as when another worker came first.
+    /// async fn claim(kv: &Kv) -> Result<bool, Error> {
+    ///     kv.compare_and_set("jobs/7/state", "queued", "running").await
+    /// }
+    /// ```
+    #[doc(alias("cas", "compare_and_swap"))]
+    pub async fn compare_and_set(
+        &self,
+        key: impl AsRef<[u8]>,
+        expected: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+    ) -> Result<bool, Error> {
+        let txn = Txn::new().when(Condition::value(&key, Compare::Equal, expected)).then(Op::put(key, value));
+        Ok(self.txn(txn).await?.succeeded)
+    }
+}
+
+/// # Scans and watches
+impl Kv {
     /// Reads a prefix or a range in pages, all at one revision.
     ///
     /// ```
@@ -415,50 +375,75 @@ impl Kv {
     pub fn watch_from(&self, keys: impl Into<Keys>, revision: Revision) -> Watch {
         Watch::from_revision(self.clone(), keys.into(), revision, ReadToken::default())
     }
+}
 
-    /// The store's revision, size and limits.
-    pub async fn usage(&self) -> Result<Usage, Error> {
-        match self.query(self.consistency, Query::Usage).await? {
-            Reply::Usage(usage) => Ok(usage),
-            other => Err(unexpected(&other)),
-        }
-    }
-
-    /// Sets the limits of the whole cluster. It deletes no key. The history shrinks with later writes, or at
-    /// [`Member::reclaim_space`](crate::Member::reclaim_space).
+/// # Typed values
+///
+/// | To | Use |
+/// |---|---|
+/// | read a value | [`get_typed`](Self::get_typed) |
+/// | create or replace a value | [`put_typed`](Self::put_typed) |
+/// | change a value, and keep a newer release's fields | [`update`](Self::update) |
+/// | read a value that you copy or write in a transaction | [`get_checked`](Self::get_checked) |
+impl Kv {
+    /// Reads and [decodes](Entry::decode) a typed value. It ignores the stored fields that `T` lacks, such as those of a newer release.
     ///
-    /// To change one limit, use [`set_bytes_max`](Self::set_bytes_max) or [`set_history_bytes_max`](Self::set_history_bytes_max),
-    /// which keep a concurrent change of another.
-    #[doc(alias("quota", "compact"))]
-    pub async fn set_limits(&self, limits: Limits) -> Result<(), Error> {
-        self.propose(Command::SetLimits(limits)).await.map(drop)
-    }
-
-    /// Sets [`Limits::bytes_max`] alone, so a concurrent change of another limit is kept. Returns the limits in force.
+    /// To change a value, use [`update`](Self::update), which keeps those fields.
     ///
-    /// # Errors
+    /// ```
+    /// use quorate_kv::{Error, Kv};
     ///
-    /// [`ClientError::VersionRequired`] in an upgraded cluster that has not
-    /// committed the store's version 1. [`set_limits`](Self::set_limits) works there.
-    pub async fn set_bytes_max(&self, bytes: u64) -> Result<Limits, Error> {
-        self.change_limits(Some(bytes), None).await
+    /// #[derive(serde::Serialize, serde::Deserialize)]
+    /// struct User {
+    ///     name: String,
+    /// }
+    ///
+    /// async fn load(kv: &Kv) -> Result<Option<User>, Error> {
+    ///     kv.get_typed("users/7").await
+    /// }
+    /// ```
+    pub async fn get_typed<T: DeserializeOwned>(&self, key: impl AsRef<[u8]>) -> Result<Option<T>, Error> {
+        self.get(key).await?.map(|entry| entry.decode()).transpose()
     }
 
-    /// Like [`set_bytes_max`](Self::set_bytes_max), for [`Limits::history_bytes_max`].
-    pub async fn set_history_bytes_max(&self, bytes: u64) -> Result<Limits, Error> {
-        self.change_limits(None, Some(bytes)).await
+    /// [Encodes](crate::encode) and puts a typed value.
+    ///
+    /// ```
+    /// use quorate_kv::{Error, Kv};
+    ///
+    /// #[derive(serde::Serialize, serde::Deserialize)]
+    /// struct User {
+    ///     name: String,
+    /// }
+    ///
+    /// async fn save(kv: &Kv, user: &User) -> Result<(), Error> {
+    ///     kv.put_typed("users/7", user).await?;
+    ///     Ok(())
+    /// }
+    /// ```
+    pub async fn put_typed<T: Serialize + DeserializeOwned>(
+        &self,
+        key: impl AsRef<[u8]>,
+        value: &T,
+    ) -> Result<Revision, Error> {
+        self.put(key, crate::encode(value)?).await
     }
 
-    /// The cluster's administration. Remote servers must allow it.
-    pub fn admin(&self) -> Admin {
-        self.client.admin()
+    /// For a program that must see the whole value, as when it copies that value to another key: reads a
+    /// typed value, and [applies `schema`](Entry::decode_checked) to stored fields that `T` lacks.
+    ///
+    /// Under [`Schema::exact`], it fails for a value to which a newer release has added a field. So other
+    /// reads use [`get_typed`](Self::get_typed).
+    pub async fn get_checked<T: Serialize + DeserializeOwned>(
+        &self,
+        key: impl AsRef<[u8]>,
+        schema: Schema,
+    ) -> Result<Option<T>, Error> {
+        self.get(key).await?.map(|entry| entry.decode_checked(schema)).transpose()
     }
+}
 
-    /// Frees this client's idle sessions in the cluster, which otherwise expire or are evicted.
-    pub async fn close(&self) -> Result<(), Error> {
-        Ok(self.client.close().await?)
-    }
-
+impl Kv {
     pub(crate) async fn query(&self, consistency: Consistency, query: Query) -> Result<Reply, Error> {
         retry_past_damage(|| async {
             let query = StoreQuery(query.clone());
@@ -519,17 +504,6 @@ impl Kv {
             _ if self.is_exempt => Box::pin(self.propose_exempt(command)).await?,
             _ => self.client.propose(StoreCommand(command)).await?,
         })
-    }
-
-    async fn change_limits(
-        &self,
-        bytes_max: Option<u64>,
-        history_bytes_max: Option<u64>,
-    ) -> Result<Limits, Error> {
-        match self.propose(Command::ChangeLimits { bytes_max, history_bytes_max }).await? {
-            Reply::Usage(usage) => Ok(usage.limits),
-            other => Err(unexpected(&other)),
-        }
     }
 }
 

@@ -8,6 +8,7 @@ use crate::types::lease_info::LeaseInfo;
 use crate::types::message::{Command, Query, Reply, unexpected};
 use crate::{Error, Kv, Lease, LeaseId};
 
+/// # Leases
 impl Kv {
     /// Grants a lease, and renews it in the background until it is dropped.
     ///

@@ -36,6 +36,7 @@ pub use crate::types::lease_info::LeaseInfo;
 use crate::types::txn::Compare;
 use crate::{Condition, Entry, Error, Keys, Kv, Lease, LeaseId, Op, Revision, Scan, Txn, Watch};
 
+/// # Locks and elections
 impl Kv {
     /// Waits for a [lock](crate::lock), in order of arrival and through outages. The lock of a process that has crashed is free
     /// after `ttl`. It fails with [`Error::LeaseNotFound`] if the link is too slow to renew a lease of that `ttl`.

@@ -63,6 +63,7 @@ pub enum MirrorEvent {
     Changed(Vec<Change>),
 }
 
+/// # Local copies
 impl Kv {
     /// Starts to keep a local copy of the keys. It waits for a cluster that is still starting or has no majority.
     ///

@@ -21,6 +21,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(100);
 /// How long an update keeps trying while other writers come first.
 const CONFLICTS_MAX: Duration = Duration::from_secs(15);
 
+/// # Changing a typed value
 impl Kv {
     /// Changes a typed value atomically, and returns what `change` returns.
     ///

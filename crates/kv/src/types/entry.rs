@@ -35,16 +35,6 @@ pub struct Entry {
 wire_struct!(Entry { key, value, create_revision, mod_revision, version, lease });
 
 impl Entry {
-    /// Like [`decode`](Self::decode), but applies `schema` to stored fields that `T` lacks. Use it with [`Schema::exact`] for a value that
-    /// you write back in a [transaction](crate::Txn), which would lose those fields.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::Codec`] if it is not such a value, does not fit the type, or has a field that the schema does not let go.
-    pub fn decode_checked<T: Serialize + DeserializeOwned>(&self, schema: Schema) -> Result<T, Error> {
-        self.decode_noting(&mut Dropped::new(schema))
-    }
-
     /// Decodes a value from [`Kv::put_typed`](crate::Kv::put_typed) or [`encode`]. It ignores the stored fields that `T` lacks, so it reads
     /// a value to which a newer release has added a field. It warns once of such a field with data, except inside `flatten`, `tag` and `untagged`.
     ///
@@ -57,6 +47,18 @@ impl Entry {
             let (value, _) = SelfDescribing::new().decode_once(value, &mut dropped)?;
             dropped.enforce::<T>().map(|()| value).map_err(CodecError::Decode)
         })
+    }
+
+    /// For a value that you write back in a [transaction](crate::Txn): like [`decode`](Self::decode), but
+    /// applies `schema` to stored fields that `T` lacks.
+    ///
+    /// The write would lose those fields, so pass [`Schema::exact`], under which this call fails instead.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Codec`] if it is not such a value, does not fit the type, or has a field that the schema does not let go.
+    pub fn decode_checked<T: Serialize + DeserializeOwned>(&self, schema: Schema) -> Result<T, Error> {
+        self.decode_noting(&mut Dropped::new(schema))
     }
 
     /// Like [`decode_checked`](Self::decode_checked), and leaves its findings in `dropped`.

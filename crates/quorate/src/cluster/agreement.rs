@@ -43,6 +43,7 @@ impl From<seed::Disagreement> for Disagreement {
     }
 }
 
+/// # Settings that differ between nodes
 impl Cluster {
     /// The running nodes whose `size` differs from this node's. A service's leader compares itself with all nodes, and the
     /// other nodes compare themselves with that leader.

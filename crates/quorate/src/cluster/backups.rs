@@ -115,6 +115,7 @@ impl fmt::Debug for Backups {
     }
 }
 
+/// # Scheduled backups
 impl Cluster {
     /// Backs up all services, as a [job](Self::start_job) in `store`. Call it once on each node, after the
     /// services have started. The [manual](super::manual::embedding#schedule-backups) has an example with an upload.

@@ -16,6 +16,7 @@ use serde::de::DeserializeOwned;
 
 use super::{Cluster, Error};
 
+/// # Calls between nodes
 impl Cluster {
     /// Answers [calls](Self::call) from all members, including this one, until the node stops. Clients with the `client_secret` cannot call.
     ///

@@ -15,6 +15,17 @@ use super::wall_clock::WallClock;
 
 /// A node's settings. All nodes can have the same, except for `zone`, `advertise` and `node`.
 ///
+/// [`new`](Self::new) takes the four required fields. Most deployments then set only these:
+///
+/// | Field | Set it |
+/// |---|---|
+/// | [`size`](Self::size) | for another number of voters than three |
+/// | [`zone`](Self::zone) | to spread votes and replicas over failure domains |
+/// | [`client_secret`](Self::client_secret) | for clients in other processes |
+/// | [`http`](Self::http) | for health checks, metrics and the status page |
+/// | [`round_trip`](Self::round_trip) | if nodes are over 30 ms apart |
+/// | [`may_bootstrap`](Self::may_bootstrap) | to `false`, once all services exist |
+///
 /// The [manual](super#settings) lists each field's environment variable. `Debug` prints no secret.
 ///
 /// ```

@@ -10,6 +10,7 @@ use super::node::blocking;
 use super::registry::Admission;
 use super::{Cluster, Error};
 
+/// # Deleting a service
 impl Cluster {
     /// **Deletes** this node's data of a service that the program no longer starts, unless that is the sharded one. It does nothing if
     /// there is none, so the call can stay in a program that never starts that service. Make it before the services start.

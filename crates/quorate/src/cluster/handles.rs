@@ -14,6 +14,8 @@ use quorate_transport::Registration;
 use super::registry::DRAIN_MAX;
 use super::{Cluster, Error};
 
+/// # Leader and members
+///
 /// Each Raft service has its own leader and its own list of members. These methods report on the first that the program has started
 /// with `kv`, `raft`, `state_machine` or `discovery`. For another service, ask its own handle.
 impl Cluster {

@@ -5,6 +5,7 @@ use quorate_kv::lock::job::{Job, Runner};
 
 use super::{Cluster, Error};
 
+/// # Jobs
 impl Cluster {
     /// Runs a [job](quorate_kv::lock::job) on one node at a time. Each node makes the same call, with the same store.
     ///

@@ -31,6 +31,23 @@ use super::{Config, Error, Event, Status, calls, signals};
 ///
 /// Clones are cheap, and share the node. Dropping the last one stops the services too, so keep it as long as their handles are in use.
 /// A job or a call handler that holds a clone keeps the node running until it is stopped.
+///
+/// # Services
+///
+/// Each of these methods starts this node's part of a service:
+///
+/// | For | Use |
+/// |---|---|
+/// | keys and values, with transactions, watches, leases and locks | `kv` |
+/// | your own state machine, with remote clients | [`raft`](Self::raft) |
+/// | your own state machine, which only the nodes call | [`state_machine`](Self::state_machine) |
+/// | more data or writes than one Raft group can take | `sharded` |
+/// | a leaderless store, with a consistency level for each call | `quorum` |
+/// | a service registry | `discovery` |
+///
+/// All nodes must start the same services under the same names. A name has 1 to 64 lower-case ASCII letters,
+/// digits, `-` and `_`. It identifies the service's data, so neither it nor its kind can change. Dropping such
+/// a method's future stops what it started, which releases its files soon after.
 #[derive(Clone)]
 #[must_use = "the node and its services stop when this is dropped"]
 pub struct Cluster {
@@ -56,6 +73,7 @@ pub(super) struct Resources {
     pub(super) transport: Arc<dyn Transport>,
 }
 
+/// # Starting
 impl Cluster {
     /// Opens the directory, and listens for peers and clients with TLS. Start the services next.
     ///

@@ -12,6 +12,8 @@ use super::node::blocking;
 use super::service::{History, Service};
 use super::{Cluster, Error};
 
+/// # An operator's tasks
+///
 /// Each of these tasks covers all services, except those that are being [added](super::Config::adding) or
 /// [removed](super::Config::removing). A task fails with [`Error::Start`] if there is no other service.
 /// `quorate-admin` does the same from a shell.

@@ -12,6 +12,7 @@ use super::config::DEFAULT_ROUND_TRIP;
 use super::handles::{Group, Handles};
 use super::{Cluster, Error, Handle};
 
+/// # Rate limits
 impl Cluster {
     /// Returns a per-key rate limiter whose quota holds for all members together. `config` can be a
     /// [`Quota`](quorate_resilience::rate_limit::Quota).

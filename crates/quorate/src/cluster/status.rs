@@ -21,6 +21,7 @@ pub(super) use self::board::Board;
 pub(super) use self::reporter::Reporter;
 use super::{Cluster, Error};
 
+/// # Status of the whole cluster
 impl Cluster {
     /// Asks all nodes for their state, and returns the [status of the cluster](super::manual::status) as JSON.
     ///

@@ -15,6 +15,8 @@ use tokio::time::{Instant, sleep};
 use super::lifecycle::{Lifecycle, Urgency};
 use super::{Cluster, Error};
 
+/// # Running and stopping
+///
 /// The [manual](super::manual::embedding#stop-with-the-application) lists the steps of a stop.
 impl Cluster {
     /// Serves until a signal or a failure, and returns once the node has stopped. If your program serves requests of its own, use

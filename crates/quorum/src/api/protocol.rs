@@ -1,4 +1,4 @@
-//! The sans-IO state machine, for another runtime or a simulator.
+//! For custom drivers and simulators: the sans-IO state machine.
 
 pub use quorate_core::{BootId, Core, StoreId, Time};
 pub use quorate_storage::io::{Urgency, WriteId};

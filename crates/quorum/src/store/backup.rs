@@ -9,6 +9,7 @@ use super::{Shared, Store};
 use crate::hints::stored::HINTS;
 use crate::node::recovery::is_caught_up;
 
+/// # A backup of one node
 impl Store {
     /// Writes this node's records and hints to a new file, while the node keeps serving. Back up every node, because
     /// each holds only its own replicas. `backup_whole_store` writes one file for all nodes instead.

@@ -17,6 +17,7 @@ use crate::types::crdt::{DataType, Update};
 use crate::types::keyspace::Kind;
 use crate::types::operation::{Action, Done};
 
+/// # Sets, maps and counters
 impl Store {
     /// Returns a handle to a keyspace of sets, by its name or ID.
     ///

@@ -10,6 +10,7 @@ use super::Store;
 use super::host::Request;
 use super::remote::PROBE_LIFE;
 
+/// # A planned stop
 impl Store {
     /// Prepares a planned stop: the node takes no further operations, and finishes the work that it has accepted.
     ///

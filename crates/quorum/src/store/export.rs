@@ -21,6 +21,7 @@ use crate::types::level::Level;
 use crate::types::operation::Done;
 use crate::types::record::Stored;
 
+/// # A backup of the whole store
 impl Store {
     /// Writes all keys of the store to one new file, while the store keeps serving. Call it on any one node.
     ///

@@ -11,6 +11,7 @@ use crate::types::io::Input;
 use crate::types::progress::Progress;
 use crate::types::view::View;
 
+/// # Status and shutdown
 impl Store {
     /// Waits until the node's [`health`](crate::Handle::health) check passes. There is no timeout: a new node waits for its
     /// state transfer, and for members that are down. A node whose only fault is a wrong clock is ready, because that affects
@@ -66,6 +67,7 @@ impl Store {
     /// # Cancel safety
     ///
     /// Dropping the future has no effect.
+    #[doc(alias = "stopped")]
     pub async fn ended(&self) -> StopReason {
         StopReason::of(self.0.driver.stopped().await)
     }

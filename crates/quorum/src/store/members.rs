@@ -10,6 +10,7 @@ use crate::types::error::Error;
 use crate::types::io::Input;
 use crate::types::view::View;
 
+/// # Single steps of a membership change
 impl Store {
     /// Submits one step of a membership change (see [`View`]), for an external authority. Others use
     /// [`add_node`](Self::add_node) and [`remove_node`](Self::remove_node).
@@ -59,6 +60,7 @@ impl Store {
     /// # Errors
     ///
     /// Returns the reason if the node stops first.
+    #[doc(alias = "wait for epoch")]
     pub async fn viewed(&self, epoch: u64) -> Result<Status, StopReason> {
         self.wait_for(|status| status.epoch.view >= epoch).await
     }

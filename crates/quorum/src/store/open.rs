@@ -8,6 +8,7 @@ use super::handle::{Backend, Handle};
 use super::{Causal, KeyspaceError, LastWriter, Register, Session, Store};
 use crate::types::keyspace::{Kind, Manner};
 
+/// # Keyspaces
 impl Store {
     /// Returns a handle to a last-writer-wins keyspace.
     ///

@@ -11,6 +11,7 @@ use crate::node::fitness::{REPLACING, TRANSFERRING};
 use crate::types::procedure::{Completed, MemberChange, NewMember, Procedure, ProcedureError};
 use crate::types::view::View;
 
+/// # Members and repair
 impl Store {
     /// Adds a running node, and returns when it holds its keys and serves. The new node can make this call itself.
     ///

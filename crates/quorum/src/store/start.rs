@@ -35,6 +35,12 @@ use crate::types::wire;
 pub const QUORUM_PROTOCOL: ProtocolId = ProtocolId::new(0x0020);
 
 /// Starts a [`Store`] with optional components. Created by [`Store::builder`].
+///
+/// | The node finds its cluster | Use |
+/// |---|---|
+/// | behind a name, with the same settings on all nodes (recommended) | `seed` (feature `procedures`) |
+/// | through running nodes, and an operator admits it | [`seeds`](Self::seeds) |
+/// | in a fixed list, [`Config::view`] | neither, and [`Config::start`] |
 pub struct Builder {
     transport: Arc<dyn Transport>,
     storage: Box<dyn Storage>,
@@ -55,25 +61,10 @@ pub struct Builder {
     observer: Box<dyn FnMut(&Event) + Send>,
 }
 
+/// # Starting
 impl Store {
-    /// Starts a node with default components. Use [`builder`](Self::builder) to replace them.
-    ///
-    /// # Cancel safety
-    ///
-    /// Dropping the future leaves no node running.
-    ///
-    /// # Errors
-    ///
-    /// As for [`Builder::start`].
-    pub async fn start(
-        transport: Arc<dyn Transport>,
-        storage: impl Storage,
-        config: Config,
-    ) -> Result<Self, StartError> {
-        Self::builder(transport, storage, config).start().await
-    }
-
-    /// Returns a builder for setting a failure detector, hint log, observer, clock or protocol ID.
+    /// For most programs: returns a builder, which takes a seed and optional components such as a failure
+    /// detector or a hint log.
     ///
     /// ```
     /// use std::{error::Error, sync::Arc};
@@ -110,10 +101,30 @@ impl Store {
             observer: Box::new(|_| {}),
         }
     }
+
+    /// For a node without a seed: starts it with the members of [`Config::view`] and default components.
+    ///
+    /// Most programs use [`builder`](Self::builder), and give it a seed.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future leaves no node running.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Builder::start`].
+    pub async fn start(
+        transport: Arc<dyn Transport>,
+        storage: impl Storage,
+        config: Config,
+    ) -> Result<Self, StartError> {
+        Self::builder(transport, storage, config).start().await
+    }
 }
 
 impl Builder {
-    /// Finds the node's cluster behind a name, or forms one. All nodes get the same seed, on every start.
+    /// For most clusters: finds the node's cluster behind a name, or forms one. All nodes get the same seed,
+    /// on every start.
     ///
     /// With empty storage, [`start`](Self::start) waits until a member answers or enough empty processes have met, so
     /// start those at the same time. A node that the cluster lacks then adds itself; wait with [`Store::ready`]. One that
@@ -155,13 +166,14 @@ impl Builder {
         self
     }
 
-    /// Sets the addresses of running nodes, from which new storage learns the view and the members' addresses.
+    /// For a cluster in which an operator admits each node: sets the addresses of running nodes, from which
+    /// new storage learns the view and the members' addresses.
     ///
     /// With any seed, [`Config::view`] is ignored, and new storage joins whatever [`Config::start`] says. The node is no
     /// member until [`Store::add_node`], unless it replaces a member's disk. A restart does not need the seeds to be up.
     ///
-    /// The first node of a cluster can have none, so it needs a configuration of its own. [`seed`](Self::seed) avoids that, so
-    /// prefer it unless an operator must admit each node.
+    /// The first node of a cluster can have none, so it needs a configuration of its own.
+    /// [`seed`](Self::seed) avoids that.
     #[doc(alias = "join")]
     #[must_use]
     pub fn seeds(mut self, seeds: impl IntoIterator<Item = impl ToString>) -> Self {

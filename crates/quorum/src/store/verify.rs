@@ -10,6 +10,7 @@ use quorate_storage::{KeyspaceId, Storage, StorageError};
 use super::Store;
 use crate::types::record::{Record, Stored};
 
+/// # Checksums
 impl Store {
     /// Reads all records of this node, checks their checksums, and returns their number. It changes nothing, and asks no peer.
     ///

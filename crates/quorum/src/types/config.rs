@@ -19,19 +19,32 @@ use crate::types::view::{Strategy, View, ZonedRendezvous};
 
 /// Configuration of one node of a leaderless store.
 ///
-/// Use the same `view`, `strategy` and `keyspaces` on all nodes. Nodes compare them and report a difference as
-/// [`Event::Mismatch`](crate::status::Event::Mismatch). A node does not start if they contradict its stored records.
+/// | For | Create it with |
+/// |---|---|
+/// | a cluster that forms from a seed (recommended) | [`for_node`](Self::for_node), and call `Builder::seed` |
+/// | one node, as in a test | [`single_node`](Self::single_node) |
+/// | a fixed list of initial members | [`new`](Self::new), and set [`start`](Self::start) |
+///
+/// Most deployments then set only these fields:
+///
+/// | Field | Set it |
+/// |---|---|
+/// | [`keyspaces`](Self::keyspaces) | always, with [`keyspace`](Self::keyspace) |
+/// | [`resend_after`](Self::resend_after) | if a response takes over 10 ms, as between regions |
+/// | [`value_bytes_max`](Self::value_bytes_max) | for values over 512 KiB, with `record_bytes_max` |
+/// | [`drift_max`](Self::drift_max) | if the nodes' clocks may differ by over 500 ms |
+///
+/// Use the same `view`, `strategy` and `keyspaces` on all nodes, except that with a seed, each `view` has only
+/// its own node. Nodes compare them and report a difference as
+/// [`Event::Mismatch`](crate::status::Event::Mismatch). A node does not start if they contradict its stored
+/// records.
 ///
 /// ```
-/// use quorate_quorum::{Config, Keyspace, KeyspaceId, NodeId, View};
-/// use quorate_quorum::view::Member;
-/// use quorate_quorum::config::Repair;
+/// use std::time::Duration;
+/// use quorate_quorum::{Config, Keyspace, KeyspaceId};
 ///
-/// let nodes = [1, 2, 3].map(NodeId::new);
-/// let view = View::new(3, nodes.map(Member::new));
-/// let mut config =
-///     Config::new(nodes[0], view).keyspace(KeyspaceId::new(1), Keyspace::CAUSAL);
-/// config.repair = Repair::Blocking;
+/// let mut config = Config::for_node(1).keyspace(KeyspaceId::new(1), Keyspace::CAUSAL);
+/// config.resend_after = Duration::from_millis(500);
 /// ```
 ///
 /// With the `serde` feature it can be [loaded from a file](crate::manual::operations#load-a-configuration).
@@ -108,7 +121,26 @@ pub struct Config {
 }
 
 impl Config {
-    /// Creates a configuration with no keyspaces and defaults for a single data centre.
+    /// For most clusters: the configuration of a node that finds its cluster with `Builder::seed`.
+    ///
+    /// Pass a [`Member`](crate::view::Member) to give the node a host and a zone. A new cluster keeps three
+    /// replicas, unless all its nodes set another `view.replicas`.
+    pub fn for_node(member: impl Into<crate::types::view::Member>) -> Self {
+        let member = member.into();
+        Self::new(member.node, View::new(3, [member]))
+    }
+
+    /// For one node, as in a test: the configuration of a cluster that starts with this node alone, and keeps
+    /// three replicas once it has grown.
+    ///
+    /// On new storage, it bootstraps that cluster, also after a lost disk. For a cluster that will have more nodes, use
+    /// [`for_node`](Self::for_node) and `Builder::seed`.
+    pub fn single_node(member: impl Into<crate::types::view::Member>) -> Self {
+        Self { start: Start::Found, ..Self::for_node(member) }
+    }
+
+    /// For a fixed list of initial members: a configuration with no keyspaces, and with defaults for a single
+    /// data centre.
     pub fn new(node: NodeId, view: View) -> Self {
         // The siblings of all replicas together fit in a message of 4 MiB.
         let record_bytes_max = (640 << 10).min((4000 << 10) / unions(view.replicas));
@@ -135,22 +167,6 @@ impl Config {
             fill_bytes_per_second: 32 << 20,
             fill_bytes_max: 256 << 10,
         }
-    }
-
-    /// Creates the configuration of a node that finds its cluster with `Builder::seed`. Pass a
-    /// [`Member`](crate::view::Member) to give it a host and a zone. A new cluster keeps three replicas, unless all its nodes
-    /// set another `view.replicas`.
-    pub fn for_node(member: impl Into<crate::types::view::Member>) -> Self {
-        let member = member.into();
-        Self::new(member.node, View::new(3, [member]))
-    }
-
-    /// Creates the configuration of a cluster that starts with this node alone, and keeps three replicas once it has grown.
-    ///
-    /// On new storage, it bootstraps that cluster, also after a lost disk. For a cluster that will have more nodes, use
-    /// [`for_node`](Self::for_node) and `Builder::seed`.
-    pub fn single_node(member: impl Into<crate::types::view::Member>) -> Self {
-        Self { start: Start::Found, ..Self::for_node(member) }
     }
 
     /// Adds a keyspace.

@@ -153,6 +153,7 @@ pub enum Body {
 }
 
 /// The role of an anti-entropy message.
+#[doc(alias = "anti-entropy message kind")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Say {
     /// A message from the initiator.

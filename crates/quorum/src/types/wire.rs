@@ -1,4 +1,4 @@
-//! Wire format of the leaderless protocol. Version 1 is stable.
+//! For custom drivers: the wire format of the leaderless protocol. Version 1 is stable.
 //!
 //! Integers are little-endian. The header holds the version (1 byte), message kind (1), sender's store ID (16), view
 //! epoch (8) and roster hash (8). The kind's fields follow, including the payload lengths. Payloads come last, so they

@@ -110,6 +110,7 @@ enum Class {
 /// A transport takes one handler for each protocol, so its groups share one.
 static REGISTERED: Mutex<Vec<Weak<Shared>>> = Mutex::new(Vec::new());
 
+/// # Remote clients
 impl<S: Service> Node<S> {
     /// Answers clients' commands, queries and subscriptions with the default settings. Call it on each member.
     ///

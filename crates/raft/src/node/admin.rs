@@ -15,6 +15,7 @@ use crate::types::membership::{Change, MemberRole, Members};
 use crate::types::seed::Disagreement;
 use crate::types::state_machine::StateMachine;
 
+/// # Members and administration
 impl<S: StateMachine> Node<S> {
     /// Adds, removes, replaces or re-addresses members, and returns once the final configuration is
     /// committed. Call it on any member. Writes continue meanwhile.
@@ -202,13 +203,6 @@ impl<S: StateMachine> Node<S> {
     /// [`ProposeError`]. Retrying is safe. [`ProposeError::Unsupported`] before format 2.1.
     pub async fn reset_time(&self) -> Result<(), ProposeError> {
         self.any.propose_without_command(Proposal::ResetTime).await
-    }
-
-    /// Subscribes to this node's events from now on, except [`Event::Committed`].
-    ///
-    /// A receiver that falls 64 events behind loses the oldest. The channel closes when the node stops.
-    pub fn events(&self) -> broadcast::Receiver<Event> {
-        self.any.events()
     }
 }
 

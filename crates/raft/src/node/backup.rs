@@ -15,6 +15,7 @@ use crate::types::error::ReadError;
 use crate::types::identity::Instance;
 use crate::types::state_machine::StateMachine;
 
+/// # Backups
 impl<S: StateMachine> Node<S> {
     /// Streams a [`backup`](Node::backup) to a new file, and returns the last entry that it includes.
     ///

@@ -1,14 +1,15 @@
 //! Follows the status of a [`Node`], and stops it.
 
 use quorate_core::NodeId;
-use tokio::sync::watch;
+use tokio::sync::{broadcast, watch};
 
 use super::Node;
 use super::stop::StopReason;
-use crate::engine::Status;
+use crate::engine::{Event, Status};
 use crate::types::seed::Doubt;
 use crate::types::state_machine::StateMachine;
 
+/// # Status and shutdown
 impl<S: StateMachine> Node<S> {
     /// This node's ID.
     pub fn id(&self) -> NodeId {
@@ -57,6 +58,13 @@ impl<S: StateMachine> Node<S> {
         self.any.watch()
     }
 
+    /// Subscribes to this node's events from now on, except [`Event::Committed`].
+    ///
+    /// A receiver that falls 64 events behind loses the oldest. The channel closes when the node stops.
+    pub fn events(&self) -> broadcast::Receiver<Event> {
+        self.any.events()
+    }
+
     /// Stops the node and waits until it has released its storage.
     ///
     /// A leader first transfers leadership, which takes at most about `election_timeout_max`. New proposals
@@ -94,6 +102,7 @@ impl<S: StateMachine> Node<S> {
 
     /// Why a node with a [`Seed`](crate::Seed) had not formed or joined a cluster at its last search. `None` while it
     /// is ready.
+    #[doc(alias = "waiting reason")]
     pub fn doubt(&self) -> Option<Doubt> {
         self.any.doubt()
     }

@@ -1,4 +1,5 @@
-//! How messages travel between nodes: over a shared transport, in memory, or through your own links.
+//! For tests, many groups on one transport, and custom networks: how messages travel between nodes. Most
+//! programs pass a transport to `Node::start` instead.
 
 pub(crate) mod addresses;
 mod heartbeats;

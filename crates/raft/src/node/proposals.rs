@@ -17,6 +17,7 @@ pub(crate) struct Prepared {
     pub(super) slot: Slot,
 }
 
+/// # Proposals
 impl<S: StateMachine> Node<S> {
     /// Replicates a command, and returns its response once it is committed and applied on this node.
     ///

@@ -14,6 +14,7 @@ use crate::types::error::ReadError;
 use crate::types::read_token::ReadToken;
 use crate::types::state_machine::{QueryContext, StateMachine};
 
+/// # Reads
 impl<S: StateMachine> Node<S> {
     /// Runs a linearizable read: the closure sees each command acknowledged on any node before this call.
     ///

@@ -16,6 +16,7 @@ use crate::types::error::ProposeError;
 use crate::types::session_id::SessionId;
 use crate::types::state_machine::StateMachine;
 
+/// # Exactly-once sessions
 impl<S: StateMachine> Node<S> {
     /// Opens a [`Session`], whose commands are retried and applied exactly once.
     ///

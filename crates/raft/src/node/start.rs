@@ -28,6 +28,7 @@ use crate::types::membership::Configuration;
 use crate::types::state_machine::StateMachine;
 use crate::types::state_machine::interceptor::Interceptor;
 
+/// # Starting
 impl<S: StateMachine> Node<S> {
     /// Starts a node; [`Node`] shows a whole program. Nodes that are given the same `transport` share it, if each has its own
     /// [`Config::group`](Config::group()).

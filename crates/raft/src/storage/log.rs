@@ -48,6 +48,14 @@ use crate::types::identity::Identity;
 /// atomically replaced file beside the log, or a series of them if `Node` streams it. Log compaction
 /// frees disk space. [`group`](Log::group) shares the log with other groups.
 ///
+/// | For | A node with peers | A single node, a restore or a forced recovery |
+/// |---|---|---|
+/// | a directory | [`open_healing`](Log::open_healing) | [`open`](Log::open) |
+/// | other settings | [`open_healing_with`](Log::open_healing_with) | [`open_with`](Log::open_with) |
+/// | another [`Disk`] | [`with_disk_healing`](Log::with_disk_healing) | [`with_disk`](Log::with_disk) |
+///
+/// The healing forms replace a corrupt log from the peers. The others fail, or stop the node.
+///
 /// The directory can be renamed under a running node. If it or a file in it is deleted, writes fail, and an idle node
 /// stops within a few seconds. On Unix, only the owner can read a new log.
 ///
@@ -78,23 +86,27 @@ pub struct Log<D: Disk = Directory> {
 }
 
 impl Log {
-    /// Like [`open`](Log::open), for a node that [heals from its peers](crate::manual::repair) if the log is corrupt, now or later.
-    /// The node also turns [`quarantine`](crate::Config::quarantine) on.
+    /// For a node with peers: opens or creates the log in a directory, and returns the storage of group 0.
+    ///
+    /// The node [heals from its peers](crate::manual::repair) if the log is corrupt, now or later. It also
+    /// turns [`quarantine`](crate::Config::quarantine) on.
     ///
     /// Once a leader of its cluster confirms a quorum without it, the node renames the log's files to `*.damaged-N` and rejoins as a
     /// replaced disk. It deletes none of them.
     ///
     /// # Errors
     ///
-    /// As for `open`, but corruption is an error only if nothing is left that names the node and its cluster.
+    /// As for [`open`](Log::open), but corruption is an error only if nothing is left that names the node and
+    /// its cluster.
     #[doc(alias("self-healing", "repair"))]
     pub fn open_healing(path: impl AsRef<Path>) -> Result<Self, StorageError> {
         Self::open_directory_healing(path.as_ref(), default_config())
     }
 
-    /// Opens or creates the log in a directory, and returns the storage of group 0. For a node that has peers, prefer
-    /// [`open_healing`](Log::open_healing), which replaces a corrupt log from them. This form suits a single node, a restore
-    /// and a forced recovery.
+    /// For a single node, a restore or a forced recovery: opens or creates the log in a directory, and
+    /// returns the storage of group 0.
+    ///
+    /// A node with peers uses [`open_healing`](Log::open_healing), which replaces a corrupt log from them.
     ///
     /// # Errors
     ///
@@ -106,33 +118,35 @@ impl Log {
         Self::open_directory(path.as_ref(), default_config())
     }
 
-    /// Like [`open`](Log::open), with other settings, such as smaller segments for a log that takes less disk space. The files
-    /// of a larger segment size are deleted once their entries are discarded. For a node that has peers, prefer
+    /// For a single node or a restore, with other settings: [`open`](Log::open) with a config, as in
     /// [`open_healing_with`](Log::open_healing_with).
     ///
-    /// The config's `record_bytes_max` limits a command, and its `sealed_bytes_max` a snapshot that is not streamed.
+    /// # Errors
+    ///
+    /// As for `open`, or if the config is invalid.
+    pub fn open_with(path: impl AsRef<Path>, config: quorate_wal::Config) -> Result<Self, StorageError> {
+        Self::open_directory(path.as_ref(), config)?.shrunk()
+    }
+
+    /// For a node with peers, with other settings: [`open_healing`](Log::open_healing) with a config.
+    ///
+    /// Smaller segments make a log take less disk space. The files of a larger segment size are deleted once
+    /// their entries are discarded. The config's `record_bytes_max` limits a command, and its
+    /// `sealed_bytes_max` a snapshot that is not streamed.
     ///
     /// ```
     /// use quorate_raft::storage::{Log, LogConfig};
     ///
     /// let directory = tempfile::tempdir()?;
-    /// let log = Log::open_with(directory.path(), LogConfig::with_segment_bytes(4 << 20))?;
+    /// let config = LogConfig::with_segment_bytes(4 << 20);
+    /// let log = Log::open_healing_with(directory.path(), config)?;
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     ///
     /// # Errors
     ///
-    /// As for `open`, or if the config is invalid.
-    #[doc(alias("segment size", "shrink"))]
-    pub fn open_with(path: impl AsRef<Path>, config: quorate_wal::Config) -> Result<Self, StorageError> {
-        Self::open_directory(path.as_ref(), config)?.shrunk()
-    }
-
-    /// [`open_healing`](Log::open_healing) with other settings, as in [`open_with`](Log::open_with).
-    ///
-    /// # Errors
-    ///
     /// As for `open_healing`, or if the config is invalid.
+    #[doc(alias("segment size", "shrink"))]
     pub fn open_healing_with(
         path: impl AsRef<Path>,
         config: quorate_wal::Config,
@@ -160,8 +174,7 @@ impl Log {
 }
 
 impl<D: Disk> Log<D> {
-    /// Opens or creates the log on any [`Disk`], and returns the storage of group 0. For a node that has peers, prefer
-    /// [`with_disk_healing`](Log::with_disk_healing).
+    /// For a single node or a restore, on another [`Disk`]: like [`Log::open`], on that disk.
     ///
     /// A command can be as large as the WAL's record limit minus 9 bytes. The WAL's state limit must allow 87
     /// bytes, of which 48 are the node's identity, plus 24 for each voter and for a cluster name.
@@ -176,7 +189,8 @@ impl<D: Disk> Log<D> {
         Ok(Self::for_group(Arc::new(Shared::new(Device::new(Ok(wal), None), concurrent)), limits, 0))
     }
 
-    /// [`Log::open_healing`] on any [`Disk`].
+    /// For a node with peers, on another [`Disk`], such as a simulated one: like [`Log::open_healing`], on
+    /// that disk.
     ///
     /// # Errors
     ///

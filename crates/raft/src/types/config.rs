@@ -23,6 +23,23 @@ use crate::types::seed::Seed;
 
 /// A node's settings. The defaults suit a local network and disks that sync within milliseconds.
 ///
+/// | The nodes are | Call on [`new`](Self::new) |
+/// |---|---|
+/// | behind a name, and may be added or replaced | [`seed`](Self::seed()) |
+/// | a fixed list of IDs and addresses | [`members`](Self::members) |
+/// | running, and one of them adds this node with `Node::change_members` | neither |
+///
+/// Most deployments then set only these fields:
+///
+/// | Field | Set it |
+/// |---|---|
+/// | [`election_timeout_min`](Self::election_timeout_min) | if a round trip and a sync take over 30 ms |
+/// | [`election_timeout_max`](Self::election_timeout_max) | to twice `election_timeout_min` |
+/// | [`proposal_timeout`](Self::proposal_timeout) | if a proposal should not wait for 5 s |
+/// | [`read_timeout`](Self::read_timeout) | if a read should not wait for 5 s |
+/// | [`command_bytes_max`](Self::command_bytes_max) | for commands over 1 MiB |
+/// | [`apply_on_thread`](Self::apply_on_thread) | if `apply` is slow or blocks |
+///
 /// ```
 /// use std::time::Duration;
 /// use quorate_raft::Config;
@@ -73,7 +90,7 @@ pub struct Config {
     /// The service that the group belongs to, for logs and metrics.
     #[cfg_attr(not(feature = "driver"), allow(dead_code))]
     pub(crate) service: Option<String>,
-    /// The initial voters of a new cluster, set by [`Config::members`] or [`Config::bootstrap()`].
+    /// The initial voters of a new cluster, usually set by [`Config::members`].
     pub bootstrap: Option<Membership>,
     /// Addresses to pass to the transport, usually set by [`Config::members`]. An address set by a
     /// membership change takes precedence. At most 512 bytes each.
@@ -321,7 +338,8 @@ impl Config {
         }
     }
 
-    /// Lists the cluster's members and their addresses. Keep it for restarts and after a lost disk.
+    /// For a fixed list of nodes: lists the cluster's members and their addresses. Keep it for restarts and
+    /// after a lost disk.
     ///
     /// A new cluster forms only when all listed nodes are running with empty storage and the same list. In
     /// any other case the node resumes from its storage or waits to join. Editing the list never changes the
@@ -358,8 +376,10 @@ impl Config {
         self
     }
 
-    /// Forms or joins the cluster of the processes behind a name. All of them can run the same program with the same
-    /// settings. [Deployment](crate::manual::deployment) states what a seed must list.
+    /// For nodes behind a name: forms or joins the cluster of those processes. All of them can run the same
+    /// program with the same settings.
+    ///
+    /// [Deployment](crate::manual::deployment) states what a seed must list.
     #[must_use]
     pub fn seed(self, seed: Seed) -> Self {
         Self { seed: Some(seed), ..self }
@@ -376,20 +396,6 @@ impl Config {
     #[must_use]
     pub fn of_service(self, name: &str) -> Self {
         Self { service: Some(name.to_owned()), ..self }
-    }
-
-    /// Lists the initial voters, for a transport that already knows their addresses. It has an effect only on
-    /// an empty storage, and may stay in the config for restarts and after a lost disk.
-    ///
-    /// Superseded by [`Config::seed()`] and [`Config::members`]. Unlike them, it lets a majority form the cluster. So if most listed nodes are empty and
-    /// reach no node with data, they form a second, empty cluster. Set
-    /// [`bootstrap_requires_all`](Config::bootstrap_requires_all) to rule that out.
-    ///
-    /// In format 1, which includes [`Raft`](crate::Raft), start a node with a lost disk without a list.
-    #[deprecated(since = "TBD", note = "use `seed` or `members`")]
-    pub fn bootstrap<N: Into<NodeId>>(mut self, voters: impl IntoIterator<Item = N>) -> Self {
-        self.bootstrap = Some(voters.into_iter().collect());
-        self
     }
 
     pub(crate) fn after_entries(&self) -> u64 {
@@ -418,18 +424,6 @@ impl Config {
         self.bootstrap.iter().flat_map(|first| first.voters.keys().copied()).collect()
     }
 
-    /// Checks the settings.
-    ///
-    /// Superseded by [`check`](Config::check), whose error has the rejected value.
-    ///
-    /// # Errors
-    ///
-    /// [`ConfigError`] names the first invalid field.
-    #[deprecated(since = "TBD", note = "use `check`")]
-    pub fn validate(&self) -> Result<(), ConfigError> {
-        Ok(self.check()?)
-    }
-
     /// Checks the settings. Starting a node does this too, and logs the error.
     ///
     /// ```
@@ -446,6 +440,32 @@ impl Config {
     /// [`SettingError`] gives the first invalid field, its range and its value.
     pub fn check(&self) -> Result<(), SettingError> {
         check::check(self).map_err(SettingError::from)
+    }
+
+    /// Lists the initial voters, for a transport that already knows their addresses. It has an effect only on
+    /// an empty storage, and may stay in the config for restarts and after a lost disk.
+    ///
+    /// Superseded by [`Config::seed()`] and [`Config::members`]. Unlike them, it lets a majority form the cluster. So if most listed nodes are empty and
+    /// reach no node with data, they form a second, empty cluster. Set
+    /// [`bootstrap_requires_all`](Config::bootstrap_requires_all) to rule that out.
+    ///
+    /// In format 1, which includes [`Raft`](crate::Raft), start a node with a lost disk without a list.
+    #[deprecated(since = "TBD", note = "use `seed` or `members`")]
+    pub fn bootstrap<N: Into<NodeId>>(mut self, voters: impl IntoIterator<Item = N>) -> Self {
+        self.bootstrap = Some(voters.into_iter().collect());
+        self
+    }
+
+    /// Checks the settings.
+    ///
+    /// Superseded by [`check`](Config::check), whose error has the rejected value.
+    ///
+    /// # Errors
+    ///
+    /// [`ConfigError`] names the first invalid field.
+    #[deprecated(since = "TBD", note = "use `check`")]
+    pub fn validate(&self) -> Result<(), ConfigError> {
+        Ok(self.check()?)
     }
 }
 

@@ -27,6 +27,7 @@ pub struct HardState {
 /// Whether a store may vote in format 1.
 ///
 /// In format 2 the configuration decides; see [`Status::voter`](crate::Status::voter).
+#[doc(alias = "voting eligibility")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Hash)]
 pub enum Standing {
     /// A non-voting member in format 1: it replicates and serves calls, but counts toward no quorum. A wiped

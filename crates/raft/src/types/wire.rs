@@ -1,4 +1,4 @@
-//! Raft messages and their wire format.
+//! For custom links and drivers: Raft messages and their wire format.
 //!
 //! Integers are little-endian.
 //!

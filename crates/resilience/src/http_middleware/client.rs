@@ -41,6 +41,13 @@ const ATTEMPTS: u32 = 3;
 
 /// A tower layer that retries an HTTP client's requests where RFC 9110, section 9.2.2, allows it.
 ///
+/// | To retry requests | Use |
+/// |---|---|
+/// | to one address, through your client of hyper, reqwest or tonic | this layer |
+/// | over several backends | `Client` of `quorate-balance` |
+/// | over several backends, on connections that you manage | `retry::Retrier` of `quorate-balance` |
+/// | that are no tower calls, by your own rules | a [`Pipeline`], with [`ByStatus`] |
+///
 /// ```
 /// use axum::body::Body;
 /// use hyper_util::{client::legacy::Client, rt::TokioExecutor};

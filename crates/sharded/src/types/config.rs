@@ -14,6 +14,14 @@ use crate::types::shard::catch_panic;
 
 /// A server's settings. Give all servers the same ones, except for the node ID and the zone.
 ///
+/// [`new`](Self::new) takes the node ID and the seed. Most deployments then set only these fields:
+///
+/// | Field | Set it |
+/// |---|---|
+/// | [`replicas`](Self::replicas) | for another number than three |
+/// | [`colocation`](Self::colocation) | if one command changes several keys |
+/// | [`dead_after`](Self::dead_after) | if a restart takes over 5 minutes |
+///
 /// With the `serde` feature it loads from a file. Only `raft.node` and `raft.seed` are required.
 ///
 /// ```toml

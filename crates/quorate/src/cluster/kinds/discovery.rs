@@ -9,6 +9,7 @@ use super::group::{AdmittedGroup, GroupServer};
 use crate::cluster::kind::Kind;
 use crate::cluster::{Cluster, Error};
 
+/// # A service registry
 impl Cluster {
     /// Starts the node's replica of a service registry.
     ///

@@ -12,6 +12,7 @@ use crate::cluster::kind::Kind;
 use crate::cluster::node::blocking;
 use crate::cluster::{Cluster, Error};
 
+/// # A key-value store
 impl Cluster {
     /// Starts a key-value store with its data on disk. Its first calls wait for the other nodes, within their timeout.
     ///

@@ -26,6 +26,7 @@ use crate::cluster::kind::{Kind, Layout};
 use crate::cluster::node::blocking;
 use crate::cluster::{Cluster, Error, Handle};
 
+/// # A leaderless store
 impl Cluster {
     /// Starts the node's leaderless store, with these keyspaces. The number of replicas follows `size`, up to three. A node keeps the
     /// zone with which it joined. `quorate-admin quorum` administers the store.

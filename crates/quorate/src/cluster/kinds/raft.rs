@@ -11,11 +11,7 @@ use super::group::{AdmittedGroup, GroupServer};
 use crate::cluster::kind::Kind;
 use crate::cluster::{Cluster, Error};
 
-/// `kv`, `raft`, `state_machine`, `sharded`, `quorum` and `discovery` each start this node's part of a service.
-/// All nodes must start the same services under the same names.
-///
-/// A name has 1 to 64 lower-case ASCII letters, digits, `-` and `_`. It identifies the service's data, so neither it nor its kind can change. Dropping
-/// a future stops what it started, which releases its files soon after.
+/// # Your own state machine
 impl Cluster {
     /// Starts a Raft node with your state machine, which must have an [exact](Schema::exact) or strict schema, and serves its clients.
     ///

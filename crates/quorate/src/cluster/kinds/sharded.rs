@@ -22,6 +22,7 @@ use crate::cluster::restore::StagedBackup;
 use crate::cluster::service::{History, Service};
 use crate::cluster::{Cluster, Disagreement, Error, Handle, Replicated};
 
+/// # A sharded service
 impl Cluster {
     /// Starts the node's sharded service, whose schema must be exact or strict. Each range has three replicas, or `size` if that is less.
     /// That number rises with `size`, and falls when nodes leave a cluster with a lower `size`.

@@ -10,6 +10,7 @@ use crate::store::{KeyspaceError, Store, StoreError};
 use crate::types::keyspace::{Kind, Manner};
 use crate::types::operation::{Action, Change, Done};
 
+/// # Compare-and-set
 impl Store {
     /// Returns a handle to a keyspace of linearizable registers with compare-and-set.
     ///

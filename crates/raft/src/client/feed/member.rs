@@ -11,6 +11,7 @@ use crate::types::error::ReadError;
 use crate::types::read_token::ReadToken;
 use crate::types::state_machine::StateMachine;
 
+/// # Change feed
 impl<S: StateMachine + Source> Node<S> {
     /// Follows this node's [change feed](crate::manual::change_feed) from a log index, inclusive.
     #[doc(alias("watch", "change feed"))]

@@ -3,6 +3,7 @@
 use quorate_core::NodeId;
 
 /// Why a node that started from a [`Seed`](super::Seed) has neither formed a cluster nor joined one. It keeps trying.
+#[doc(alias("bootstrap blocker", "waiting reason"))]
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Doubt {

@@ -147,6 +147,7 @@ impl TokenConfig {
 }
 
 /// A receipt for a retry's tokens. Pass it to [`TokenBudget::succeeded`] for a refund.
+#[doc(alias("retry permit", "receipt"))]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[must_use = "pass it to `TokenBudget::succeeded` if the retry succeeds"]
 pub struct Paid(u32);
