@@ -151,13 +151,20 @@ mod sync;
 mod turns;
 
 pub use caller::{Caller, Priority};
+#[doc(inline)]
+pub use circuit_breaker::Breaker;
+#[cfg(feature = "tokio")]
+#[doc(inline)]
+pub use clock::TokioClock;
 #[cfg(feature = "serde")]
 pub use deserialize::deserialize_duration;
 #[doc(inline)]
-pub use pipeline::{Pipeline, Stages};
+pub use pipeline::{Pipeline, Stages, Verdict};
 pub use quantile::Quantile;
 pub use quorate_core::{Outcome, Time};
 pub use rate::Rate;
+#[doc(inline)]
+pub use retry::{Failure, RetryBudget, RetryPolicy};
 
 // Paths of earlier releases.
 #[cfg(feature = "tower")]
