@@ -55,6 +55,7 @@ use crate::types::state_machine::StateMachine;
 #[cfg_attr(not(all(feature = "typed", feature = "wal")), doc = "```ignore")]
 /// use std::sync::Arc;
 /// use quorate_net::{ClusterId, Endpoint};
+/// use quorate_raft::state_machine::Schema;
 /// use quorate_raft::{ApplyContext, Config, Handle, Log, Node, SerdeStateMachine};
 ///
 /// #[derive(Default, serde::Serialize, serde::Deserialize)]
@@ -65,6 +66,7 @@ use crate::types::state_machine::StateMachine;
 /// impl SerdeStateMachine for Counter {
 ///     type Command = u32;
 ///     type Response = u64;
+///     const SCHEMA: Schema = Schema::exact();
 ///     fn apply(&mut self, amount: u32, _: &ApplyContext) -> u64 {
 ///         self.total = self.total.saturating_add(amount.into());
 ///         self.total
