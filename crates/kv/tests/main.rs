@@ -1,6 +1,5 @@
 //! The integration tests, linked as one binary. A new test file needs a `mod` line here.
 
-#![allow(deprecated_in_future, reason = "superseded calls stay tested")]
 #![expect(clippy::unwrap_used, reason = "a test helper panics as its test would")]
 
 mod api;

@@ -2,8 +2,6 @@
 //!
 //! Each is about a tenth above the count, which a busy machine moves by up to 2%.
 
-#![allow(deprecated_in_future, reason = "superseded calls stay tested")]
-
 mod workload;
 
 use self::workload::{Allocated, Size, Work, count};
