@@ -31,7 +31,7 @@ class Crate(TypedDict):
 
 
 def reveal_re_exports(crate: Crate) -> None:
-    """Makes hidden `pub use` paths count as API. Items that are hidden where they are defined stay hidden."""
+    """Makes hidden `pub use` paths count as API. An item that is hidden where it is defined counts only if it is deprecated."""
     for item in crate["index"].values():
         if "use" in item["inner"]:
             item["attrs"] = [attribute for attribute in item["attrs"] if "doc(hidden)" not in str(attribute)]
