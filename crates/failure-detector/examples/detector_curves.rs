@@ -7,6 +7,8 @@
 //! `docs/detector_curves.svg`; the small version uses 5000 heartbeats. A rate is skipped if it allows fewer than five
 //! false positives in the calibration half. Recorded traces are also scored in full at each detector's usual threshold.
 
+#![warn(deprecated_in_future)]
+
 use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

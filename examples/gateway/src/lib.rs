@@ -3,6 +3,8 @@
 //! A request passes through `server`, `gateway` (rate limit and load shedding), `routes`, `headers` and `upstream`
 //! (circuit breaker, load balancer and retries) to `exchange`, which sends it on a connection from `pool`.
 
+#![warn(deprecated_in_future)]
+
 mod backends;
 mod body;
 mod cli;

@@ -1,5 +1,7 @@
 //! A quorate transport over NATS. Each node subscribes to the subject `quorate.CLUSTER.NODE`.
 
+#![warn(deprecated_in_future)]
+
 use std::error::Error;
 
 use async_nats::{Client, Subscriber};

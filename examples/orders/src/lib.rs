@@ -4,6 +4,8 @@
 //! The application is `order`, `service`, `views` and `payments`. It is the same on embedded `storage`, on `nats` and
 //! on `postgres`. `roles` runs its parts in a process, `tour` kills those processes under load, and `audit` checks the result.
 
+#![warn(deprecated_in_future)]
+
 mod audit;
 mod cli;
 mod nats;

@@ -6,6 +6,8 @@
 //! cargo run --release --example overload [OUTPUT_DIRECTORY]
 //! ```
 
+#![warn(deprecated_in_future)]
+
 mod chart;
 mod lab;
 
