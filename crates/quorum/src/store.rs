@@ -126,11 +126,8 @@ pub(crate) struct Shared {
     pub(crate) replicas_max: u8,
     /// Whether the cluster writes self-describing values, once that is known.
     pub(crate) self_describing: watch::Receiver<Option<bool>>,
-    /// The keyspaces whose merge functions read only bincode.
     #[cfg(feature = "typed")]
-    pub(crate) bincode_keyspaces: Vec<KeyspaceId>,
-    #[cfg(feature = "typed")]
-    pub(crate) value_bytes_max: usize,
+    pub(crate) encodings: typed::EncodingSettings,
 }
 
 impl Store {

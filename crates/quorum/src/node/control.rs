@@ -83,24 +83,23 @@ impl Node {
         }
     }
 
-    /// Tells the autopilot of a poll, and returns the peers that it hears.
+    /// Tells this node's procedures of a poll, and returns the peers that its autopilot hears.
     #[cfg_attr(not(feature = "procedures"), expect(unused_variables, reason = "there is no autopilot"))]
-    fn polled_with_autopilot(&mut self, token: u64) -> Vec<NodeId> {
+    fn note_poll(&mut self, token: u64) -> Vec<NodeId> {
         #[cfg(feature = "procedures")]
-        if let Some(autopilot) = &mut self.procedures.autopilot {
-            autopilot.polled(&self.cx, token);
-            return autopilot.live_peers(&self.cx);
+        {
+            self.procedures.polled = Some(self.cx.now);
+            if let Some(autopilot) = &mut self.procedures.autopilot {
+                autopilot.polled(&self.cx, token);
+                return autopilot.live_peers(&self.cx);
+            }
         }
         Vec::new()
     }
 
     /// Answers a procedure's poll. With `repairs`, the first poll of a token also starts a repair.
     fn report(&mut self, to: NodeId, token: u64, repairs: bool) {
-        #[cfg(feature = "procedures")]
-        {
-            self.procedures.polled = Some(self.cx.now);
-        }
-        let live = self.polled_with_autopilot(token);
+        let live = self.note_poll(token);
         let lacks = self.lacks(true);
         let hints = self.handoff.queued();
         let is_regaining_vote = self.membership.agreement.is_regaining_vote(&self.cx);

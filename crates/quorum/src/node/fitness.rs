@@ -71,14 +71,20 @@ impl Node {
         false
     }
 
+    /// Why a node that adds itself is no member yet.
+    #[cfg(feature = "procedures")]
+    fn why_joining(&self) -> Option<&'static str> {
+        if let Some(autopilot) = self.procedures.autopilot.as_ref().filter(|it| !it.is_retired) {
+            return Some(if autopilot.is_refused { JOIN_REFUSED } else { REPLACING });
+        }
+        let joining = self.procedures.joining.as_ref()?;
+        Some(if joining.is_refused { JOIN_REFUSED } else { JOINING })
+    }
+
     fn why_unlisted(&self) -> &'static str {
         #[cfg(feature = "procedures")]
-        if let Some(autopilot) = self.procedures.autopilot.as_ref().filter(|it| !it.is_retired) {
-            return if autopilot.is_refused { JOIN_REFUSED } else { REPLACING };
-        }
-        #[cfg(feature = "procedures")]
-        if let Some(joining) = &self.procedures.joining {
-            return if joining.is_refused { JOIN_REFUSED } else { JOINING };
+        if let Some(reason) = self.why_joining() {
+            return reason;
         }
         if self.cx.standing.leftovers != Leftovers::Nothing {
             "the node is not a member, and is handing over its records"

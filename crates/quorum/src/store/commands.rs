@@ -92,12 +92,23 @@ impl Commands {
             }
         }
         #[cfg(feature = "procedures")]
+        self.finish_procedures(core);
+        #[cfg(feature = "scan")]
+        for (id, result) in core.finished_lists() {
+            if let Some(reply) = self.lists.remove(&id) {
+                let _ = reply.send(result);
+            }
+        }
+    }
+
+    /// Answers the procedures that have ended, and cancels those whose callers have gone.
+    #[cfg(feature = "procedures")]
+    fn finish_procedures(&mut self, core: &mut Node) {
         for (id, result) in core.finished_procedures() {
             if let Some(reply) = self.procedures.remove(&id) {
                 let _ = reply.send(result);
             }
         }
-        #[cfg(feature = "procedures")]
         self.procedures.retain(|id, reply| {
             let is_abandoned = reply.is_closed();
             if is_abandoned {
@@ -105,12 +116,6 @@ impl Commands {
             }
             !is_abandoned
         });
-        #[cfg(feature = "scan")]
-        for (id, result) in core.finished_lists() {
-            if let Some(reply) = self.lists.remove(&id) {
-                let _ = reply.send(result);
-            }
-        }
     }
 }
 

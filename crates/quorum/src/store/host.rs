@@ -57,10 +57,17 @@ pub(crate) enum Request {
 
 type Reply = oneshot::Sender<Result<Success, Failure>>;
 
+/// What a node has registered on its transport.
+pub(super) struct Protocols {
+    pub(super) network: Network,
+    pub(super) stop_checks: StopChecks,
+    pub(super) clients: Option<Registration>,
+}
+
 pub(crate) struct StoreHost {
     network: Network,
     /// The handler of clients' calls. It ends with the node, so that another can start on the same transport.
-    pub(super) clients: Option<Registration>,
+    _clients: Option<Registration>,
     pub(super) stop_checks: StopChecks,
     name: ClusterName,
     addresses: AddressBook,
@@ -126,7 +133,7 @@ impl StoreHost {
     #[expect(clippy::too_many_arguments, reason = "each is a component of its own type")]
     pub(super) fn new(
         core: &Node,
-        (network, stop_checks): (Network, StopChecks),
+        Protocols { network, stop_checks, clients }: Protocols,
         name: ClusterName,
         addresses: AddressBook,
         events: Events<Event>,
@@ -137,7 +144,7 @@ impl StoreHost {
         let status = core.status();
         Self {
             network,
-            clients: None,
+            _clients: clients,
             stop_checks,
             name,
             addresses,
@@ -252,6 +259,56 @@ impl StoreHost {
             _ => {}
         }
         self.logged = reason;
+    }
+
+    /// Answers the peers' questions whether this node works, and follows its own reservation of a stop.
+    fn answer_stop_checks(&mut self, cx: &mut Context<'_, Self>) {
+        let is_healthy = || why_unfit(cx.core(), &self.health, &self.outage, cx.now()).is_none();
+        if let Some(write) = self.stop_checks.turn(cx.core(), cx.now(), is_healthy) {
+            cx.submit(Job::Write(write));
+        }
+        cx.core_mut().may_stop = self.stop_checks.mailbox().may_stop();
+    }
+
+    /// Publishes the node's state to its handles. The counts of work in flight change in each turn, so they wait for a tick.
+    ///
+    /// The progress comes first, and the status last: a caller that sees a new view must also see the work that it has caused.
+    fn publish(&mut self, core: &Node, now: Time) {
+        let status = core.status();
+        let ticked = std::mem::take(&mut self.ticked);
+        let milestones = Milestones::new(&status, core.is_ready());
+        let is_due = milestones != self.published || ticked;
+        if is_due {
+            let fault_tolerance = self.stop_checks.mailbox().fault_tolerance();
+            self.progress.send_replace(Progress { fault_tolerance, ..progress(core, &self.disk.hints) });
+        }
+        if milestones.epoch.view != self.published.epoch.view {
+            self.view.send_replace(core.view().clone());
+        }
+        let self_describing = core.writes_self_describing();
+        if *self.self_describing.borrow() != self_describing {
+            self.self_describing.send_replace(self_describing);
+        }
+        if ticked {
+            self.warn_of_stall(now, &status);
+            self.warn_if_unfit(now, status.node);
+            #[cfg(feature = "metrics")]
+            self.metrics.sample(&status, &self.progress.borrow());
+        }
+        if is_due {
+            self.published = milestones;
+            self.publish_status(core, now, status);
+            self.is_ready.send_replace(milestones.is_ready);
+        }
+    }
+
+    fn publish_status(&mut self, core: &Node, now: Time, status: Status) {
+        // The peers do not get this reason. It depends on their health, so two nodes could keep each other unhealthy.
+        let is_failing = self.outage.is_failing(now) && !self.stop_checks.reaches_enough(core);
+        let unfit = why_unfit(core, &self.health, &self.outage, now).or(is_failing.then_some(NO_QUORUM));
+        // A change of health wakes the watchers too.
+        let has_health_changed = self.unfit.send_replace(unfit) != unfit;
+        self.publisher.update_status(|old| std::mem::replace(old, status) != *old || has_health_changed);
     }
 
     /// Gives the hint queue the time, at which it replays the hints that are due.
@@ -369,45 +426,10 @@ impl Host for StoreHost {
         if let Some(sync) = self.disk.due_sync() {
             cx.submit(sync);
         }
-        let is_healthy = || why_unfit(cx.core(), &self.health, &self.outage, cx.now()).is_none();
-        if let Some(write) = self.stop_checks.turn(cx.core(), cx.now(), is_healthy) {
-            cx.submit(Job::Write(write));
-        }
-        cx.core_mut().may_stop = self.stop_checks.mailbox().may_stop();
+        self.answer_stop_checks(cx);
         let now = cx.now();
-        let status = cx.core().status();
-        let ticked = std::mem::take(&mut self.ticked);
-        let milestones = Milestones::new(&status, cx.core().is_ready());
-        // A caller that sees a new view must also see the work that it has caused.
-        if milestones != self.published || ticked {
-            let fault_tolerance = self.stop_checks.mailbox().fault_tolerance();
-            self.progress.send_replace(Progress { fault_tolerance, ..progress(cx.core(), &self.disk.hints) });
-        }
-        if milestones.epoch.view != self.published.epoch.view {
-            self.view.send_replace(cx.core().view().clone());
-        }
-        let self_describing = cx.core().writes_self_describing();
-        if *self.self_describing.borrow() != self_describing {
-            self.self_describing.send_replace(self_describing);
-        }
-        if ticked {
-            self.warn_of_stall(now, &status);
-            self.warn_if_unfit(now, status.node);
-            #[cfg(feature = "metrics")]
-            self.metrics.sample(&status, &self.progress.borrow());
-        }
-        // The counts of work in flight change in each turn, so they wait for a tick.
-        if milestones != self.published || ticked {
-            self.published = milestones;
-            // The peers do not get this reason. It depends on their health, so two nodes could keep each other unhealthy.
-            let is_failing = self.outage.is_failing(now) && !self.stop_checks.reaches_enough(cx.core());
-            let unfit =
-                why_unfit(cx.core(), &self.health, &self.outage, now).or(is_failing.then_some(NO_QUORUM));
-            // A change of health wakes the watchers too.
-            let has_health_changed = self.unfit.send_replace(unfit) != unfit;
-            self.publisher.update_status(|old| std::mem::replace(old, status) != *old || has_health_changed);
-            self.is_ready.send_replace(milestones.is_ready);
-        }
+        // A caller whose command has ended must see the status that it has caused.
+        self.publish(cx.core(), now);
         self.commands.finish(cx.core_mut(), now);
         self.continue_drain(cx.core_mut(), now);
     }

@@ -1,4 +1,7 @@
-//! Starts a [`Store`]: recovers its storage, finds its cluster and spawns its task.
+//! The [`Builder`] of a [`Store`]. [`phases`] has the steps of its start.
+
+mod phases;
+mod storage;
 
 use std::fmt;
 use std::sync::Arc;
@@ -6,30 +9,17 @@ use std::time::SystemTime;
 
 use futures_util::future::BoxFuture;
 use quorate_causality::{TimeSource, WallSource};
-use quorate_core::{BootId, ClusterId, Liveness, Time};
-use quorate_storage::error::{ConfigError, StartError};
-use quorate_storage::internal::driver::alarms::Events;
-use quorate_storage::internal::driver::cluster_name::ClusterName;
+use quorate_core::{Liveness, Time};
+use quorate_storage::error::StartError;
 use quorate_storage::internal::shared::SharedStorage;
-use quorate_storage::internal::{driver, restored};
-use quorate_storage::{KeyspaceId, Storage, Tenant};
+use quorate_storage::{KeyspaceId, Storage};
 use quorate_transport::{ProtocolId, Transport};
 
-use super::disk::Disk;
-use super::drain::Gate;
-use super::host::StoreHost;
-use super::remote::CLIENT_PROTOCOL;
-use super::seeds::{AddressBook, Found, Seeds, own_address};
-use super::server::Server;
-use super::{Detector, Shared, Store};
-use crate::hints::stored::HINTS;
-use crate::hints::{self, HintLog, Shelf};
-use crate::node::catalog::{self, Catalog};
-use crate::node::{Node, recovery};
-use crate::types::config::{Config, Start};
-use crate::types::io::{Event, Input};
-use crate::types::view::View;
-use crate::types::wire;
+use super::seeds::Seeds;
+use super::{Detector, Store};
+use crate::hints::HintLog;
+use crate::types::config::Config;
+use crate::types::io::Event;
 
 /// The default transport protocol ID of a [`Store`].
 pub const QUORUM_PROTOCOL: ProtocolId = ProtocolId::new(0x0020);
@@ -43,7 +33,7 @@ pub const QUORUM_PROTOCOL: ProtocolId = ProtocolId::new(0x0020);
 /// | in a fixed list, [`Config::view`] | neither, and [`Config::start`] |
 pub struct Builder {
     transport: Arc<dyn Transport>,
-    storage: Box<dyn Storage>,
+    storage: SharedStorage,
     config: Config,
     protocol: ProtocolId,
     client_protocol: Option<ProtocolId>,
@@ -53,7 +43,6 @@ pub struct Builder {
     retired: Vec<KeyspaceId>,
     seeds: Seeds,
     /// Whether the node changes the members by itself.
-    #[cfg(feature = "procedures")]
     has_autopilot: bool,
     self_describing: bool,
     #[cfg(feature = "typed")]
@@ -84,7 +73,7 @@ impl Store {
     pub fn builder(transport: Arc<dyn Transport>, storage: impl Storage, config: Config) -> Builder {
         Builder {
             transport,
-            storage: Box::new(storage),
+            storage: SharedStorage::new(Box::new(storage)),
             config,
             protocol: QUORUM_PROTOCOL,
             client_protocol: None,
@@ -93,7 +82,6 @@ impl Store {
             hints: None,
             retired: Vec::new(),
             seeds: Seeds::None,
-            #[cfg(feature = "procedures")]
             has_autopilot: false,
             self_describing: true,
             #[cfg(feature = "typed")]
@@ -190,7 +178,7 @@ impl Builder {
         self
     }
 
-    /// Sets the protocol ID on which the store serves [clients](crate::client). Default: [`CLIENT_PROTOCOL`].
+    /// Sets the protocol ID on which the store serves [clients](crate::client). Default: [`CLIENT_PROTOCOL`](crate::client::CLIENT_PROTOCOL).
     #[must_use]
     pub fn client_protocol(mut self, protocol: ProtocolId) -> Self {
         self.client_protocol = Some(protocol);
@@ -318,161 +306,6 @@ impl Builder {
     fn start_boxed(self) -> BoxFuture<'static, Result<Store, StartError>> {
         Box::pin(self.recover_and_start())
     }
-
-    async fn recover_and_start(self) -> Result<Store, StartError> {
-        let Self {
-            transport,
-            storage,
-            mut config,
-            protocol,
-            wall,
-            liveness,
-            mut hints,
-            retired,
-            observer,
-            ..
-        } = self;
-        driver::check_node(&*transport, config.node)?;
-        self.seeds.prepare(&mut config)?;
-        let shared = SharedStorage::new(storage);
-        #[cfg(feature = "backup")]
-        let storage = shared.downgrade();
-        let local = *transport.local();
-        let limits = config.hints;
-        let blocks = shared.blocks() || hints.as_ref().is_some_and(|log| log.blocks());
-        let bootstraps = config.start == Start::Found;
-        let has_keyspace = !config.keyspaces.contains_key(&HINTS);
-        let adopting = transport.adopted_cluster();
-        let read = move || {
-            let recovered = shared.recover()?;
-            Tenant::Quorums.check(&recovered.states)?;
-            let name = match ClusterName::check(&recovered.states, local.cluster, adopting) {
-                Ok(name) => name,
-                Err(error) => return Ok(Err(error)),
-            };
-            if let Some(log) = &mut hints {
-                let is_new_cluster = bootstraps && matches!(restored::source(&recovered.states), Ok(Some(_)));
-                let is_own =
-                    |cluster: ClusterId| cluster == name.id || (name.is_adopted && !cluster.is_named());
-                if log.cluster()?.is_some_and(|cluster| !is_own(cluster) || is_new_cluster) {
-                    return Ok(Err(FOREIGN_HINTS));
-                }
-                if !name.is_tentative() {
-                    log.set_cluster(name.id)?;
-                }
-            }
-            let (hints, weak) = hints::shared::open(hints, has_keyspace.then(|| shared.clone()));
-            Ok(Ok((Disk::new(Box::new(shared), Shelf::new(hints, limits)?), recovered, weak, name)))
-        };
-        #[cfg_attr(not(feature = "backup"), expect(unused_variables, reason = "only backups read the hints"))]
-        let (disk, mut recovered, hints, name) = driver::recover(blocks, read).await??;
-        #[cfg(feature = "backup")]
-        let source = quorate_storage::internal::Source {
-            local,
-            storage,
-            hints: hints.map(|hints| Arc::new(hints) as _),
-        };
-        restored::start_in(&mut recovered.states, local.cluster);
-        for keyspace in retired {
-            recovered.retire_keyspace(keyspace);
-        }
-        let mut stored = recovery::stored_view(&recovered);
-        let member = config.own_member();
-        let catalog = Catalog::read(&recovered);
-        if catalog::is_whole_backup(&recovered) {
-            stored = Some(View::new(config.view.replicas, [member]));
-            config.start = Start::Found;
-        }
-        #[cfg(feature = "procedures")]
-        let replicas_target = config.view.replicas;
-        #[cfg(feature = "procedures")]
-        let is_new = stored.is_none();
-        let Found { view, mut addresses, start } =
-            self.seeds.find(&transport, protocol, &config, stored).await?;
-        config.view = view;
-        config.start = start;
-        let replicas = config.view.replicas;
-        #[cfg(feature = "procedures")]
-        let replicas = if self.has_autopilot { replicas.max(replicas_target) } else { replicas };
-        if config.message_bytes_max(replicas) > transport.body_max() {
-            let reason =
-                "the largest record does not fit in a message; lower it or raise the transport's `body_max`";
-            let error = ConfigError { field: "record_bytes_max", reason };
-            let needed = config.message_bytes_max(replicas);
-            let room = transport.body_max();
-            return Err(error
-                .logged(format_args!("a message needs {needed} bytes, `body_max` is {room}"))
-                .into());
-        }
-        #[cfg(feature = "procedures")]
-        let replicas_max = (1..=View::REPLICAS_MAX)
-            .rfind(|replicas| config.message_bytes_max(*replicas) <= transport.body_max())
-            .unwrap_or(0);
-        let random = || {
-            quorate_driver::simulation::random()
-                .map_or_else(getrandom::u64, Ok)
-                .map_err(|error| StartError::Random(error.to_string()))
-        };
-        let mut core = Node::new(config.clone(), recovered, BootId::new(random()?), random()?, Time::ZERO)?;
-        core.allow_self_describing(self.self_describing);
-        #[cfg(feature = "procedures")]
-        match &self.seeds {
-            Seeds::Name(seed) if self.has_autopilot => {
-                core.start_autopilot(member, seed.size, replicas_target)
-            }
-            Seeds::Name(_) => core.join(member, is_new),
-            Seeds::None | Seeds::Running(_) => {}
-        }
-        core.store_catalog(&catalog);
-        core.addresses().0.append(&mut addresses.0);
-        core.addresses().0.remove(&config.node);
-        core.addresses().0.extend(own_address(&*transport).0);
-        let builder = driver::builder::<StoreHost>(config.node, config.operations_max);
-        let decode = |from, body| Ok(Input::Message { from, message: wire::decode(body)? });
-        let network = driver::connect(Arc::clone(&transport), protocol, builder.inbox(), decode)?;
-        let server = Arc::new(Server::default());
-        let client_protocol =
-            self.client_protocol.or((protocol == QUORUM_PROTOCOL).then_some(CLIENT_PROTOCOL));
-        let clients = client_protocol.map(|protocol| transport.register(protocol, server.clone()));
-        let clients = clients.transpose().map_err(|error| StartError::Transport(error.to_string()))?;
-        let mut addresses = AddressBook::new(transport, protocol, self.seeds);
-        addresses.update(core.addresses());
-        let events = Events::new(config.node, observer);
-        let mut host =
-            StoreHost::new(&core, network, name, addresses, events, wall, liveness, disk.shared.clone());
-        host.clients = clients;
-        let store = Store(Arc::new(Shared {
-            node: config.node,
-            gate: Gate::default(),
-            observer: host.publisher.observer(),
-            stop_checks: host.stop_checks.mailbox().clone(),
-            unfit: host.unfit.subscribe(),
-            view: host.view.subscribe(),
-            is_ready: host.is_ready.subscribe(),
-            #[cfg(feature = "analysis")]
-            times: host.times.subscribe(),
-            progress: host.progress.subscribe(),
-            self_describing: host.self_describing.subscribe(),
-            #[cfg(feature = "typed")]
-            bincode_keyspaces: (config.keyspaces.iter())
-                .filter(|(id, keyspace)| {
-                    keyspace.has_untyped_merge() && !self.self_describing_merges.contains(id)
-                })
-                .map(|(id, _)| *id)
-                .collect(),
-            #[cfg(feature = "typed")]
-            value_bytes_max: config.value_bytes_max,
-            driver: builder.start(core, host, disk),
-            #[cfg(feature = "backup")]
-            source,
-            keyspaces: config.keyspaces,
-            operation_max: config.operation_max,
-            #[cfg(feature = "procedures")]
-            replicas_max,
-        }));
-        server.serve(&store);
-        Ok(store)
-    }
 }
 
 struct WallClock<F>(F);
@@ -483,11 +316,6 @@ impl<F: Fn() -> SystemTime> TimeSource for WallClock<F> {
         Time::ZERO + self.0().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()
     }
 }
-
-const FOREIGN_HINTS: ConfigError = ConfigError {
-    field: "hints",
-    reason: "the log holds hints of another cluster, or of the one that was backed up; give this node an empty log",
-};
 
 impl fmt::Debug for Builder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -14,6 +14,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
+pub(super) use self::encoding::EncodingSettings;
 use self::encoding::{CODEC, at_key, decode};
 pub use self::merge::Merge;
 use super::scan::{KeyRange, Page, RangePage};

@@ -190,6 +190,12 @@ impl Config {
         self.record_bytes_max.saturating_mul(times).saturating_add(quorate_storage::Key::BYTES_MAX + 1024)
     }
 
+    /// The greatest replication factor with which a record fits in a message of `body_max` bytes.
+    #[cfg(all(feature = "driver", feature = "procedures"))]
+    pub(crate) fn replicas_max(&self, body_max: usize) -> u8 {
+        (1..=View::REPLICAS_MAX).rfind(|replicas| self.message_bytes_max(*replicas) <= body_max).unwrap_or(0)
+    }
+
     /// How long a starting node waits for silent peers.
     pub(crate) fn handshake_wait(&self) -> Duration {
         self.resend_after.saturating_mul(5).clamp(Duration::from_millis(50), Duration::from_millis(500))

@@ -13,11 +13,31 @@ use tokio::time::{Instant, timeout};
 use crate::store::handle::{Backend, Handle};
 use crate::store::remote::protocol::{Encoding, Request, Response};
 use crate::store::{Store, StoreError};
+use crate::types::config::Config;
 use crate::types::error::{Error, Refusal};
 
 pub(super) const CODEC: SelfDescribing = SelfDescribing::new();
 /// `Config::value_bytes_max` sets the effective limit.
 const BINCODE: Bincode = Bincode { limit: Bincode::LIMIT_MAX };
+
+/// The settings of a node that decide how its typed values are encoded.
+pub(crate) struct EncodingSettings {
+    /// The keyspaces whose merge functions read only bincode.
+    bincode_keyspaces: Vec<KeyspaceId>,
+    value_bytes_max: usize,
+}
+
+impl EncodingSettings {
+    pub(in crate::store) fn new(config: &Config, self_describing_merges: &[KeyspaceId]) -> Self {
+        let mut bincode_keyspaces = Vec::new();
+        for (id, keyspace) in &config.keyspaces {
+            if keyspace.has_untyped_merge() && !self_describing_merges.contains(id) {
+                bincode_keyspaces.push(*id);
+            }
+        }
+        Self { bincode_keyspaces, value_bytes_max: config.value_bytes_max }
+    }
+}
 
 /// A keyspace handle with the encoding that one write uses.
 pub(super) struct Writer {
@@ -56,7 +76,7 @@ impl Store {
         within: Duration,
     ) -> Result<Encoding, StoreError> {
         let shared = &self.0;
-        let needs_bincode = allows_bincode && shared.bincode_keyspaces.contains(&keyspace);
+        let needs_bincode = allows_bincode && shared.encodings.bincode_keyspaces.contains(&keyspace);
         let known = if needs_bincode { Some(false) } else { *shared.self_describing.borrow() };
         let is_self_describing = match known {
             Some(is_self_describing) => is_self_describing,
@@ -73,7 +93,7 @@ impl Store {
             }
         };
         let has_merge = shared.keyspaces.get(&keyspace).is_some_and(|keyspace| keyspace.merge.is_some());
-        Ok(Encoding { is_self_describing, has_merge, value_bytes_max: shared.value_bytes_max })
+        Ok(Encoding { is_self_describing, has_merge, value_bytes_max: shared.encodings.value_bytes_max })
     }
 }
 

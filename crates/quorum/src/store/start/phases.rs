@@ -1,0 +1,200 @@
+//! Starts a [`Store`]: recovers its storage, finds its cluster and spawns its task.
+
+use std::sync::Arc;
+
+use quorate_core::{BootId, Time};
+use quorate_driver::Inbox;
+use quorate_storage::Recovered;
+use quorate_storage::error::{ConfigError, StartError};
+use quorate_storage::internal::driver;
+use quorate_storage::internal::driver::alarms::Events;
+
+use super::storage::{OpenStorage, Recovery};
+use super::{Builder, QUORUM_PROTOCOL};
+use crate::node::catalog::{self, Catalog};
+use crate::node::{Node, recovery};
+use crate::store::drain::Gate;
+use crate::store::host::{Protocols, StoreHost};
+use crate::store::remote::CLIENT_PROTOCOL;
+use crate::store::seeds::{AddressBook, own_address};
+use crate::store::server::Server;
+use crate::store::{Shared, Store};
+use crate::types::config::Start;
+use crate::types::envelope::addresses::Addresses;
+use crate::types::io::Input;
+use crate::types::view::{Member, View};
+use crate::types::wire;
+
+/// What the search for the cluster leaves, beside the view in the configuration.
+struct Found {
+    addresses: Addresses,
+    /// The replication factor that the application has configured, which the cluster's view may not have.
+    replicas: u8,
+    #[cfg_attr(not(feature = "procedures"), expect(dead_code, reason = "only a procedure adds a node"))]
+    join: Join,
+}
+
+/// What a node with a seed needs to add itself.
+#[cfg_attr(not(feature = "procedures"), allow(dead_code, reason = "only a procedure adds a node"))]
+struct Join {
+    member: Member,
+    /// Whether the storage had no view.
+    is_new: bool,
+}
+
+impl Builder {
+    /// The order of the phases has these reasons:
+    ///
+    /// 1. The settings are checked first, because the search for the cluster can take long.
+    /// 2. The storage comes before the view. A stored view lets the node restart while its seeds are down.
+    /// 3. The sizes depend on the replication factor of that view.
+    /// 4. The node is built before its protocols are registered, so a node that refuses its storage receives no message.
+    /// 5. The task is spawned last. No error can follow that, so a failed or cancelled start leaves nothing running.
+    pub(super) async fn recover_and_start(mut self) -> Result<Store, StartError> {
+        driver::check_node(&*self.transport, self.config.node)?;
+        self.seeds.prepare(&mut self.config)?;
+        let Recovery { metadata, storage } = self.recover_storage().await?;
+        let found = self.find_view(&metadata).await?;
+        self.check_sizes(&found)?;
+        let core = self.build_node(metadata, found)?;
+        let driver = driver::builder::<StoreHost>(self.config.node, self.config.operations_max);
+        let server = Arc::new(Server::default());
+        let protocols = self.register_protocols(driver.inbox(), &server)?;
+        let store = self.spawn(driver, core, protocols, storage);
+        server.serve(&store);
+        Ok(store)
+    }
+
+    /// Puts the view with which the node starts into the configuration, and whether new storage bootstraps or joins.
+    async fn find_view(&mut self, metadata: &Recovered) -> Result<Found, StartError> {
+        let member = self.config.own_member();
+        let replicas = self.config.view.replicas;
+        let mut stored = recovery::stored_view(metadata);
+        if catalog::is_whole_backup(metadata) {
+            // This node alone has the records, so it is the first member of a new cluster.
+            stored = Some(View::new(replicas, [member]));
+            self.config.start = Start::Found;
+        }
+        let join = Join { member, is_new: stored.is_none() };
+        let cluster = self.seeds.find(&self.transport, self.protocol, &self.config, stored).await?;
+        self.config.view = cluster.view;
+        self.config.start = cluster.start;
+        Ok(Found { addresses: cluster.addresses, replicas, join })
+    }
+
+    /// Checks that the largest record fits in a message, also at the replication factor to which the autopilot will change.
+    fn check_sizes(&self, found: &Found) -> Result<(), ConfigError> {
+        let current = self.config.view.replicas;
+        let replicas = if self.has_autopilot { current.max(found.replicas) } else { current };
+        let needed = self.config.message_bytes_max(replicas);
+        let room = self.transport.body_max();
+        if needed <= room {
+            return Ok(());
+        }
+        let reason =
+            "the largest record does not fit in a message; lower it or raise the transport's `body_max`";
+        let error = ConfigError { field: "record_bytes_max", reason };
+        Err(error.logged(format_args!("a message needs {needed} bytes, `body_max` is {room}")))
+    }
+
+    /// Builds the state machine, with all that it must know before its first input.
+    fn build_node(&self, metadata: Recovered, mut found: Found) -> Result<Node, StartError> {
+        let catalog = Catalog::read(&metadata);
+        let boot = BootId::new(random()?);
+        let mut core = Node::new(self.config.clone(), metadata, boot, random()?, Time::ZERO)?;
+        core.allow_self_describing(self.self_describing);
+        #[cfg(feature = "procedures")]
+        self.join(&mut core, &found);
+        core.store_catalog(&catalog);
+        let Addresses(addresses) = core.addresses();
+        addresses.append(&mut found.addresses.0);
+        // The stored address of this node may be out of date.
+        addresses.remove(&self.config.node);
+        addresses.extend(own_address(&*self.transport).0);
+        Ok(core)
+    }
+
+    fn register_protocols(
+        &self,
+        inbox: &Inbox<StoreHost>,
+        server: &Arc<Server>,
+    ) -> Result<Protocols, StartError> {
+        let decode = |from, body| Ok(Input::Message { from, message: wire::decode(body)? });
+        let (network, stop_checks) =
+            driver::connect(Arc::clone(&self.transport), self.protocol, inbox, decode)?;
+        let default = (self.protocol == QUORUM_PROTOCOL).then_some(CLIENT_PROTOCOL);
+        let clients = match self.client_protocol.or(default) {
+            Some(protocol) => {
+                let registered = self.transport.register(protocol, server.clone());
+                Some(registered.map_err(|error| StartError::Transport(error.to_string()))?)
+            }
+            None => None,
+        };
+        Ok(Protocols { network, stop_checks, clients })
+    }
+
+    /// Spawns the node's task, and returns the handle that follows it.
+    fn spawn(
+        self,
+        driver: quorate_driver::Builder<StoreHost>,
+        mut core: Node,
+        protocols: Protocols,
+        storage: OpenStorage,
+    ) -> Store {
+        let config = self.config;
+        let mut addresses = AddressBook::new(Arc::clone(&self.transport), self.protocol, self.seeds);
+        addresses.update(core.addresses());
+        let events = Events::new(config.node, self.observer);
+        let disk = storage.disk.shared.clone();
+        let host = StoreHost::new(
+            &core,
+            protocols,
+            storage.cluster,
+            addresses,
+            events,
+            self.wall,
+            self.liveness,
+            disk,
+        );
+        Store(Arc::new(Shared {
+            node: config.node,
+            gate: Gate::default(),
+            observer: host.publisher.observer(),
+            stop_checks: host.stop_checks.mailbox().clone(),
+            unfit: host.unfit.subscribe(),
+            view: host.view.subscribe(),
+            is_ready: host.is_ready.subscribe(),
+            progress: host.progress.subscribe(),
+            self_describing: host.self_describing.subscribe(),
+            #[cfg(feature = "analysis")]
+            times: host.times.subscribe(),
+            #[cfg(feature = "backup")]
+            source: storage.source,
+            #[cfg(feature = "procedures")]
+            replicas_max: config.replicas_max(self.transport.body_max()),
+            #[cfg(feature = "typed")]
+            encodings: crate::store::typed::EncodingSettings::new(&config, &self.self_describing_merges),
+            keyspaces: config.keyspaces,
+            operation_max: config.operation_max,
+            driver: driver.start(core, host, storage.disk),
+        }))
+    }
+}
+
+#[cfg(feature = "procedures")]
+impl Builder {
+    /// Has a node with a seed add itself to a cluster that lacks it.
+    fn join(&self, core: &mut Node, found: &Found) {
+        let crate::store::seeds::Seeds::Name(seed) = &self.seeds else { return };
+        if self.has_autopilot {
+            core.start_autopilot(found.join.member, seed.size, found.replicas);
+        } else {
+            core.join(found.join.member, found.join.is_new);
+        }
+    }
+}
+
+fn random() -> Result<u64, StartError> {
+    let random = quorate_driver::simulation::random().map_or_else(getrandom::u64, Ok);
+    random.map_err(|error| StartError::Random(error.to_string()))
+}
