@@ -450,19 +450,23 @@ impl Peers {
             };
             cx.send_now(from, Payload::Hello(Box::new(answer)), Urgency::Normal);
         }
-        // New storage adopts the first cluster that it meets. A delayed hello may come from a process that has long gone.
-        // Other new storage with a view from its configuration is no witness: it may have been misconfigured.
-        let may_adopt = !theirs.is_configured()
-            && conflict.is_none()
-            && theirs.answers == Some(cx.boot)
-            && !cx.has_cluster();
+        if conflict.is_none() {
+            self.adopt_cluster(cx, theirs);
+        }
+        conflict.is_none()
+    }
+
+    /// Has new storage adopt the first cluster that it meets.
+    fn adopt_cluster(&mut self, cx: &mut Ctx, theirs: &Hello) {
+        // A delayed hello may come from a process that has long gone. Other new storage with a view from its configuration is no
+        // witness: it may have been misconfigured.
+        let may_adopt = !theirs.is_configured() && theirs.answers == Some(cx.boot) && !cx.has_cluster();
         // A list that has this store stays related to the cluster, and a stale peer's may not.
         let is_listed = self.marks.cluster.contains(&origin::hash(cx.config.node, cx.store));
         if may_adopt && !is_listed && !theirs.stores.is_empty() && self.marks.cluster != theirs.stores {
             self.marks.cluster.clone_from(&theirs.stores);
             self.write_marks(cx);
         }
-        conflict.is_none()
     }
 }
 

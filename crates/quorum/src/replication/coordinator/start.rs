@@ -64,7 +64,6 @@ impl Coordinator {
         operation: Operation,
     ) -> Result<Box<Pending>, Error> {
         let Operation { key, action, deadline, mut session } = operation;
-        let invalid = |field, reason| Err(Error::Invalid { field, reason });
         let deadline = deadline.min(cx.now + cx.config.operation_max);
         if deadline <= cx.now {
             return Err(Error::TooLate);
@@ -76,25 +75,7 @@ impl Coordinator {
         if self.len() >= limit {
             return Err(Error::Overloaded { limit });
         }
-        if key.bytes.len() > Key::BYTES_MAX {
-            return invalid("key", "exceeds 4,096 bytes");
-        }
-        let Some(keyspace) = cx.config.keyspaces.get(&key.keyspace) else {
-            return invalid("key", "its keyspace is not in `Config::keyspaces`");
-        };
-        let manner = keyspace.manner;
-        let kind = keyspace.kind();
-        if !is_supported(&action, manner) {
-            return invalid("action", "not supported by the keyspace's consistency mode");
-        }
-        if let Some(feature) = new_feature(&action, kind, session.is_some())? {
-            if let Some(peer) = peers.member_without_features(cx) {
-                return Err(Error::Unsupported { peer, feature });
-            }
-        }
-        if let Some(value) = value(&action) {
-            check_size(cx, value, kind)?;
-        }
+        let manner = check_request(cx, peers, &key, &action, session.is_some())?;
         let (mut level, sloppy) = match &action {
             Action::Read { level } | Action::Put { level, .. } => (*level, None),
             Action::PutSloppy { sloppy, .. } => (Level::AtLeast(sloppy.nodes.max(1)), Some(*sloppy)),
@@ -115,28 +96,8 @@ impl Coordinator {
             pending.round.tally = empty_tally(cx, &pending.owners, level);
         }
         pending.sloppy = sloppy;
-        // Fail at once if the level is out of reach. Nothing was sent yet, so the caller knows that there was no effect.
-        let alive = |node| !cx.is_suspected(node) && peers.rejected(node).is_none();
-        let short = match sloppy {
-            None => pending.round.tally.shortfall(alive),
-            Some(sloppy) => {
-                // A causal write needs one replica to assign its dot.
-                let for_dot = match manner {
-                    Manner::Causal => empty_tally(cx, &pending.owners, Level::ONE).shortfall(alive),
-                    _ => None,
-                };
-                for_dot.or_else(|| sloppy::shortfall(cx, sloppy, &pending.owners))
-            }
-        };
-        let Some(short) = short else { return Ok(pending) };
-        // A replica with other settings explains the failure better than a count does.
-        for Member { node: peer, .. } in pending.owners.all() {
-            if let Some(field) = peers.rejected(peer) {
-                peers.greet(cx, peer);
-                return Err(Error::Mismatch { peer, field });
-            }
-        }
-        Err(Error::Unavailable { alive: short.have, needed: short.needed })
+        check_availability(cx, peers, &pending)?;
+        Ok(pending)
     }
 
     /// Starts an operation that has had no effect yet.
@@ -242,6 +203,62 @@ impl Pending {
             timer: None,
         })
     }
+}
+
+/// Checks that the keyspace and all members support an action of this size. Returns the keyspace's consistency mode.
+fn check_request(
+    cx: &mut Ctx,
+    peers: &mut Peers,
+    key: &Key,
+    action: &Action,
+    has_session: bool,
+) -> Result<Manner, Error> {
+    let invalid = |field, reason| Err(Error::Invalid { field, reason });
+    if key.bytes.len() > Key::BYTES_MAX {
+        return invalid("key", "exceeds 4,096 bytes");
+    }
+    let Some(keyspace) = cx.config.keyspaces.get(&key.keyspace) else {
+        return invalid("key", "its keyspace is not in `Config::keyspaces`");
+    };
+    let manner = keyspace.manner;
+    let kind = keyspace.kind();
+    if !is_supported(action, manner) {
+        return invalid("action", "not supported by the keyspace's consistency mode");
+    }
+    if let Some(feature) = new_feature(action, kind, has_session)? {
+        if let Some(peer) = peers.member_without_features(cx) {
+            return Err(Error::Unsupported { peer, feature });
+        }
+    }
+    if let Some(value) = value(action) {
+        check_size(cx, value, kind)?;
+    }
+    Ok(manner)
+}
+
+/// Fails at once if the level is out of reach. Nothing was sent yet, so the caller knows that there was no effect.
+fn check_availability(cx: &mut Ctx, peers: &mut Peers, pending: &Pending) -> Result<(), Error> {
+    let alive = |node| !cx.is_suspected(node) && peers.rejected(node).is_none();
+    let short = match pending.sloppy {
+        None => pending.round.tally.shortfall(alive),
+        Some(sloppy) => {
+            // A causal write needs one replica to assign its dot.
+            let for_dot = match pending.manner {
+                Manner::Causal => empty_tally(cx, &pending.owners, Level::ONE).shortfall(alive),
+                _ => None,
+            };
+            for_dot.or_else(|| sloppy::shortfall(cx, sloppy, &pending.owners))
+        }
+    };
+    let Some(short) = short else { return Ok(()) };
+    // A replica with other settings explains the failure better than a count does.
+    for Member { node: peer, .. } in pending.owners.all() {
+        if let Some(field) = peers.rejected(peer) {
+            peers.greet(cx, peer);
+            return Err(Error::Mismatch { peer, field });
+        }
+    }
+    Err(Error::Unavailable { alive: short.have, needed: short.needed })
 }
 
 fn empty_tally(cx: &Ctx, owners: &Owners, level: Level) -> Tally {

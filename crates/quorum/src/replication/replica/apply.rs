@@ -34,11 +34,21 @@ enum Source {
     Replica,
 }
 
+/// A record that has passed the checks for a merge.
+struct Incoming {
+    record: Record,
+    bytes: Bytes,
+    source: Source,
+}
+
 /// The reply, and the new record if it changes.
 type Applied = Result<(Answer, Option<Change>), Refusal>;
 
 impl Replica {
     /// Computes a job's result. The caller stores the change.
+    ///
+    /// Each step needs more of the record than the one before it. A removal or a repair must work on a damaged record, and a read must
+    /// not pay for decoding.
     pub(super) fn apply(
         &mut self,
         cx: &mut Ctx,
@@ -51,52 +61,75 @@ impl Replica {
         match job {
             Job::Remove => return Ok((Answer::Done, held.bytes.as_ref().map(|_| Change::removed()))),
             Job::Rebuild { record } => return self.rebuild(cx, held, manner, record.as_ref()),
-            Job::Transferred { record, replaces: true, .. } if held.is_damaged => {
-                return self.rebuild(cx, held, manner, Some(record).filter(|record| !record.is_empty()));
-            }
-            Job::Request { from, ask: Ask::Write { record }, .. }
-                if held.is_damaged && self.is_later_than_stored(cx, *from, key, record) =>
-            {
-                return self.merge(cx, key, None, record, Source::Coordinator);
-            }
-            _ if held.is_damaged => return Err(Refusal::Damaged),
+            _ if held.is_damaged => return self.replace_damaged(cx, key, held, manner, job),
             _ => {}
         }
         if let Some(other) = held.manner.filter(|other| *other != manner) {
             return Err(Refusal::Manner(other));
         }
-        match job {
-            // Veto the purge of a tombstone that this replica has not held for long enough.
-            Job::Request { call, .. }
-                if call.attempt >= CallId::PURGE_ATTEMPT
-                    && held.traits().tombstone.is_some()
-                    && !cx.may_purge(held.written) =>
-            {
-                return Err(Refusal::Changed);
+        if let Job::Request { call, ask, .. } = job {
+            check_purge(cx, held, *call)?;
+            match ask {
+                Ask::Read => return Ok((Answer::Record(held.bytes.clone()), None)),
+                Ask::Digest => return Ok((Answer::Digest(digest(held.bytes.as_ref())), None)),
+                _ => {}
             }
-            Job::Request { ask: Ask::Read, .. } => return Ok((Answer::Record(held.bytes.clone()), None)),
-            Job::Request { ask: Ask::Digest, .. } => {
-                return Ok((Answer::Digest(digest(held.bytes.as_ref())), None));
-            }
-            _ => {}
         }
         held.read()?;
-        let record = held.record.as_ref();
-        let bytes = held.bytes.as_ref();
-        let (from, call, ask) = match job {
-            Job::Request { from, call, ask } => (*from, *call, ask),
-            Job::Transferred { record: pulled, .. } => {
-                return self.merge(cx, key, record, pulled, Source::Replica);
+        match job {
+            Job::Request { from, call, ask } => {
+                if *from != cx.config.node && matches!(ask, Ask::Prepare { .. } | Ask::Accept { .. }) {
+                    observer.contended(key);
+                }
+                self.apply_request(cx, key, held, *from, *call, ask)
+            }
+            Job::Transferred { record, .. } => {
+                self.merge(cx, key, held.record.as_ref(), record, Source::Replica)
             }
             Job::Rebuild { .. } | Job::Remove | Job::Push { .. } | Job::Compare { .. } => {
-                return Ok((Answer::Done, None));
+                unreachable!("these jobs end before the record is decoded")
             }
-        };
-        if from != cx.config.node && matches!(ask, Ask::Prepare { .. } | Ask::Accept { .. }) {
-            observer.contended(key);
         }
+    }
+
+    /// Refuses a job on a damaged record, unless the job's record is known to supersede it.
+    fn replace_damaged(
+        &mut self,
+        cx: &mut Ctx,
+        key: &Key,
+        held: &Held,
+        manner: Manner,
+        job: &Job,
+    ) -> Applied {
+        match job {
+            Job::Transferred { record, replaces: true, .. } => {
+                self.rebuild(cx, held, manner, Some(record).filter(|record| !record.is_empty()))
+            }
+            Job::Request { from, ask: Ask::Write { record }, .. }
+                if self.is_later_than_stored(cx, *from, key, record) =>
+            {
+                self.merge(cx, key, None, record, Source::Coordinator)
+            }
+            _ => Err(Refusal::Damaged),
+        }
+    }
+
+    /// Applies a coordinator's request to a decoded record.
+    fn apply_request(
+        &mut self,
+        cx: &mut Ctx,
+        key: &Key,
+        held: &Held,
+        from: NodeId,
+        call: CallId,
+        ask: &Ask,
+    ) -> Applied {
+        let manner = cx.manner_of(key.keyspace).ok_or(Refusal::Keyspace)?;
+        let record = held.record.as_ref();
+        let bytes = held.bytes.as_ref();
+        assert_eq!(record.is_some(), bytes.is_some(), "a stored record does not pass for a missing one");
         match ask {
-            Ask::Read | Ask::Digest => Ok((Answer::Record(bytes.cloned()), None)),
+            Ask::Read | Ask::Digest => unreachable!("a read is answered before the record is decoded"),
             Ask::Tag => match record {
                 Some(Record::Register(tagged)) => Ok((Answer::Tag(tagged.tag), None)),
                 Some(other) => Err(Refusal::Manner(other.manner())),
@@ -178,75 +211,37 @@ impl Replica {
         source: Source,
     ) -> Applied {
         let manner = cx.manner_of(key.keyspace).ok_or(Refusal::Keyspace)?;
-        // The union of what each replica admitted must fit, or the replicas could not converge.
-        let unions =
-            if manner == Manner::Causal { unions(cx.view.replicas.max(cx.next_replicas())) } else { 1 };
-        if source == Source::Coordinator && other.len() > cx.config.record_bytes_max.saturating_mul(unions) {
-            return Err(Refusal::TooLarge);
+        let other = admit_record(cx, key, manner, other, source)?;
+        match manner {
+            Manner::LastWriter | Manner::Register => self.keep_later(cx, key, record, other),
+            Manner::Causal | Manner::Consensus => join(record, other),
         }
-        // This pins a network buffer only until the write is durable. The storage gets a copy.
-        let bytes = other.clone();
-        let other = Record::decode(&bytes).map_err(|_| Refusal::Malformed)?;
-        if other.manner() != manner {
-            return Err(Refusal::Manner(manner));
-        }
-        if matches!(other, Record::Crdt(_)) != cx.data_type_of(key.keyspace).is_some() {
-            return Err(Refusal::Keyspace);
-        }
-        match &other {
-            Record::LastWriter(latest) => {
-                // This node's later timestamps must exceed it.
-                let observed = cx.clock.observe(cx.now, latest.stamp.hybrid);
-                if source == Source::Coordinator {
-                    observed.map_err(|_| Refusal::Drift)?;
+    }
+
+    /// Merges in a mode with a total order of versions, where the greater record replaces the other whole.
+    fn keep_later(&self, cx: &Ctx, key: &Key, record: Option<&Record>, incoming: Incoming) -> Applied {
+        let Incoming { record: other, bytes, source } = incoming;
+        let empty = Record::empty(other.manner());
+        let record = record.unwrap_or(&empty);
+        if !record.gives_way_to(&other) {
+            if let (Record::LastWriter(latest), Source::Coordinator) = (record, source) {
+                // The stored timestamp is from a wrong clock, and would hide the write.
+                cx.clock.admit(cx.now, latest.stamp.hybrid).map_err(|_| Refusal::Drift)?;
+                if *record != other {
+                    let held = self.arrivals.held(key, cx.now);
+                    return Ok((Answer::Later { stamp: latest.stamp.hybrid, held }, None));
                 }
             }
-            Record::Register(tagged) if !cx.ordinals.observe(tagged.tag) => return Err(Refusal::Malformed),
-            _ => {}
+            return Ok((Answer::Done, None));
         }
-        // These modes have a total order of versions, so the greater record replaces the other whole.
-        if let Manner::LastWriter | Manner::Register = manner {
-            let empty = Record::empty(manner);
-            let record = record.unwrap_or(&empty);
-            if !record.gives_way_to(&other) {
-                if let (Record::LastWriter(latest), Source::Coordinator) = (record, source) {
-                    // The stored timestamp is from a wrong clock, and would hide the write.
-                    cx.clock.admit(cx.now, latest.stamp.hybrid).map_err(|_| Refusal::Drift)?;
-                    if *record != other {
-                        let held = self.arrivals.held(key, cx.now);
-                        return Ok((Answer::Later { stamp: latest.stamp.hybrid, held }, None));
-                    }
-                }
-                return Ok((Answer::Done, None));
+        if let Record::LastWriter(Latest { value: Some(value), .. })
+        | Record::Register(Tagged { value: Some(value), .. }) = &other
+        {
+            if source == Source::Coordinator && value.len() > cx.config.value_bytes_max {
+                return Err(Refusal::TooLarge);
             }
-            if let Record::LastWriter(Latest { value: Some(value), .. })
-            | Record::Register(Tagged { value: Some(value), .. }) = &other
-            {
-                if source == Source::Coordinator && value.len() > cx.config.value_bytes_max {
-                    return Err(Refusal::TooLarge);
-                }
-            }
-            return Ok((Answer::Done, Some(Change::encoded(other, bytes))));
         }
-        let mut merged = record.cloned().unwrap_or_else(|| Record::empty(manner));
-        // The other replica may leave with the only copy of a chosen value, so a higher promise must not keep it out.
-        let takeover = match source {
-            Source::Coordinator => Takeover::Late,
-            Source::Replica => Takeover::Whole,
-        };
-        // The merge keeps the removals of a copy that has missed two compactions. It drops the other updates, so it must not
-        // count toward their level.
-        let answer = match (&merged, &other, source) {
-            (Record::Crdt(ours), Record::Crdt(theirs), Source::Coordinator) if ours.has_compacted(theirs) => {
-                Answer::Refused(Refusal::Changed)
-            }
-            _ => Answer::Done,
-        };
-        if !merged.merge(&other, takeover)? {
-            return Ok((answer, None));
-        }
-        let change = if merged == other { Change::encoded(other, bytes) } else { Change::to(merged) };
-        Ok((answer, Some(change)))
+        Ok((Answer::Done, Some(Change::encoded(other, bytes))))
     }
 
     /// Stores a causal value under a new dot of this node's actor.
@@ -321,6 +316,75 @@ impl Replica {
         }
         Ok((Answer::Record(Some(bytes.clone())), Some(Change::encoded(record, bytes))))
     }
+}
+
+/// Vetoes the purge of a tombstone that this replica has not held for long enough.
+fn check_purge(cx: &Ctx, held: &mut Held, call: CallId) -> Result<(), Refusal> {
+    let is_purge = call.attempt >= CallId::PURGE_ATTEMPT;
+    if is_purge && held.traits().tombstone.is_some() && !cx.may_purge(held.written) {
+        return Err(Refusal::Changed);
+    }
+    Ok(())
+}
+
+/// Decodes and checks a record that is to be merged, and makes this node's later versions exceed it.
+fn admit_record(
+    cx: &mut Ctx,
+    key: &Key,
+    manner: Manner,
+    other: &Bytes,
+    source: Source,
+) -> Result<Incoming, Refusal> {
+    // The union of what each replica admitted must fit, or the replicas could not converge.
+    let unions = if manner == Manner::Causal { unions(cx.view.replicas.max(cx.next_replicas())) } else { 1 };
+    if source == Source::Coordinator && other.len() > cx.config.record_bytes_max.saturating_mul(unions) {
+        return Err(Refusal::TooLarge);
+    }
+    // This pins a network buffer only until the write is durable. The storage gets a copy.
+    let bytes = other.clone();
+    let other = Record::decode(&bytes).map_err(|_| Refusal::Malformed)?;
+    if other.manner() != manner {
+        return Err(Refusal::Manner(manner));
+    }
+    if matches!(other, Record::Crdt(_)) != cx.data_type_of(key.keyspace).is_some() {
+        return Err(Refusal::Keyspace);
+    }
+    match &other {
+        Record::LastWriter(latest) => {
+            // This node's later timestamps must exceed it.
+            let observed = cx.clock.observe(cx.now, latest.stamp.hybrid);
+            if source == Source::Coordinator {
+                observed.map_err(|_| Refusal::Drift)?;
+            }
+        }
+        Record::Register(tagged) if !cx.ordinals.observe(tagged.tag) => return Err(Refusal::Malformed),
+        _ => {}
+    }
+    Ok(Incoming { record: other, bytes, source })
+}
+
+/// Merges in a mode where both records can add to the result.
+fn join(record: Option<&Record>, incoming: Incoming) -> Applied {
+    let Incoming { record: other, bytes, source } = incoming;
+    let mut merged = record.cloned().unwrap_or_else(|| Record::empty(other.manner()));
+    // The other replica may leave with the only copy of a chosen value, so a higher promise must not keep it out.
+    let takeover = match source {
+        Source::Coordinator => Takeover::Late,
+        Source::Replica => Takeover::Whole,
+    };
+    // The merge keeps the removals of a copy that has missed two compactions. It drops the other updates, so it must not
+    // count toward their level.
+    let answer = match (&merged, &other, source) {
+        (Record::Crdt(ours), Record::Crdt(theirs), Source::Coordinator) if ours.has_compacted(theirs) => {
+            Answer::Refused(Refusal::Changed)
+        }
+        _ => Answer::Done,
+    };
+    if !merged.merge(&other, takeover)? {
+        return Ok((answer, None));
+    }
+    let change = if merged == other { Change::encoded(other, bytes) } else { Change::to(merged) };
+    Ok((answer, Some(change)))
 }
 
 /// Applies an update to a set, map or counter, whose record has `stored_len` bytes.
