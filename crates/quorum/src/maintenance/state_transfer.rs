@@ -217,6 +217,10 @@ impl StateTransfer {
                     peers.forsake(cx, *node);
                 }
             }
+            assert_eq!(
+                transfer.storing, 0,
+                "a node catches up only once all that it has received is durable"
+            );
             transfer.is_done = true;
             // The node serves only once the new standing is durable.
             let sequence = cx.outbox.write_state(STATE_STANDING, &caught_up(cx).encode());
@@ -265,7 +269,8 @@ impl StateTransfer {
     fn job_finished(&mut self, cx: &mut Ctx, id: u64, note_result: impl FnOnce(&mut Transfer, &mut Ctx)) {
         let Some(transfer) = self.active.as_mut().filter(|transfer| transfer.id == id) else { return };
         note_result(transfer, cx);
-        transfer.storing = transfer.storing.saturating_sub(1);
+        assert!(transfer.storing > 0, "each job of a transfer finishes once");
+        transfer.storing -= 1;
         let is_due = transfer.storing == 0 && transfer.mode == Mode::Pull && cx.now >= transfer.checkpoint_at;
         if is_due
             && transfer.set_aside.is_empty()

@@ -44,7 +44,7 @@ use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::Time;
+use quorate_core::{Outcome, Time};
 use quorate_storage::Key;
 use quorate_storage::internal::keys::NumberMap;
 
@@ -148,7 +148,8 @@ impl Coordinator {
 
     /// Forgets an operation that was taken out.
     fn remove(&mut self, pending: &Pending) {
-        self.operations.remove(&pending.number);
+        let slot = self.operations.remove(&pending.number);
+        assert!(slot.flatten().is_none(), "an operation ends only while it is new or taken");
         if let Some(timer) = pending.timer {
             self.timers.remove(&(timer, pending.number));
         }
@@ -396,6 +397,11 @@ impl Coordinator {
 
     /// Ends an operation, replies to its caller, and resumes the operations that waited for it.
     fn finish(&mut self, cx: &mut Ctx, mut pending: Box<Pending>, result: Result<Done, Error>) {
+        debug_assert!(
+            !pending.maybe_written
+                || !result.as_ref().is_err_and(|error| error.outcome() == Outcome::NotDone),
+            "a write that a replica may have stored does not end as not done: {result:?}"
+        );
         self.remove(&pending);
         self.leave_repair(cx, &pending, None);
         match pending.origin {

@@ -166,6 +166,7 @@ impl Membership {
             self.waiting.remove(at);
         }
         self.waiting.push(WaitingView { value, begun, spare, poll_at: cx.now, provenance });
+        assert!(self.waiting.len() <= 2, "only the very next view and the latest one wait");
         None
     }
 
@@ -229,6 +230,7 @@ impl Membership {
             // A restored node holds the keys of the old members only.
             cx.standing.is_bootstrapping &= is_now(Some(&old.members), old.replicas);
         }
+        assert!(cx.is_member() || !cx.standing.is_caught_up, "only a member counts as caught up");
         let is_same = old.members == cx.view.members && old.replicas == cx.view.replicas;
         let keys_moved = old.epoch > 0 && (old.next.is_some() || !is_same);
         if keys_moved {

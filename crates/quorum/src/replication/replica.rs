@@ -359,6 +359,12 @@ impl Replica {
         held.sequence = cx.outbox.write(Write::Record { key: key.clone(), record });
         self.counters.count_batch(cx, held.sequence);
         cx.use_keyspace(key.keyspace);
+        assert!(
+            !cx.outbox.is_durable(held.sequence),
+            "a changed record stays in memory until its batch is durable"
+        );
+        let is_in_order = self.unpersisted.back().is_none_or(|(batch, _)| *batch <= held.sequence);
+        assert!(is_in_order, "the written keys are sorted by batch");
         self.unpersisted.push_back((held.sequence, key.clone()));
         held
     }

@@ -265,6 +265,12 @@ impl Transfer {
     }
 
     fn submit(&mut self, key: Key, job: Job) {
+        assert_ne!(
+            self.mode,
+            Mode::Probe,
+            "a probe stores nothing, because the node is about to erase its records"
+        );
+        assert!(!self.is_done, "a finished transfer takes no further record");
         self.storing += 1;
         self.jobs.push((key, job));
     }

@@ -121,6 +121,13 @@ impl Coordinator {
 
     /// Proposes with a ballot that was promised in advance, or prepares a new one.
     pub(super) fn propose(&mut self, cx: &mut Ctx, mut pending: Box<Pending>) {
+        debug_assert!(
+            self.paxos
+                .by_key
+                .get(&pending.key)
+                .is_some_and(|proposer| proposer.running == Some(pending.number)),
+            "a node proposes one change of a key at a time"
+        );
         let epoch = cx.epoch;
         let promised = self.paxos.promises.take(&pending.key);
         if let Some(Promised { ballot, value, .. }) = promised.filter(|promised| promised.epoch == epoch) {
@@ -244,6 +251,7 @@ impl Coordinator {
         else {
             return self.put(pending);
         };
+        assert!(!applied || pending.proposed.is_some(), "a change is remembered before it is proposed");
         let value = match (&pending.proposed, applied) {
             (Some(proposed), true) => proposed.value.clone(),
             _ => proposal.value.clone(),

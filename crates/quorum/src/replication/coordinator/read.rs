@@ -131,6 +131,7 @@ impl Coordinator {
 
     /// Enough replicas have answered. Checks that they agree, and that they have what the session has seen.
     fn read_met(&mut self, cx: &mut Ctx, mut pending: Box<Pending>) {
+        debug_assert!(pending.round.tally.is_met(), "a read returns nothing before its level is met");
         let Phase::Read { replies, .. } = &pending.phase else { return self.put(pending) };
         if pending.manner == Manner::Consensus && !pending.is_export {
             return self.acceptors_read(cx, pending);

@@ -166,6 +166,10 @@ impl Agreement {
     /// Ends the phase if it has a quorum. Returns whether it had.
     fn advance(&mut self, cx: &mut Ctx, peers: &Peers) -> bool {
         let Some(mut round) = self.round.take_if(|round| round.has_quorum(cx, peers)) else { return false };
+        assert_eq!(
+            round.epoch, cx.epoch,
+            "votes are counted only among the members and stores that gave them"
+        );
         if round.is_accepting {
             self.chosen = Some(round.value);
             return true;

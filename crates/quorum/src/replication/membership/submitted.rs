@@ -104,6 +104,10 @@ impl Submitted {
     }
 
     fn update_pending(&self, cx: &mut Ctx) {
+        assert!(
+            self.views.is_sorted_by(|a, b| a.epoch < b.epoch),
+            "each epoch has one submitted view, in order"
+        );
         cx.pending_view = self.views.first().filter(|view| view.epoch == cx.view.epoch + 1).cloned();
     }
 }

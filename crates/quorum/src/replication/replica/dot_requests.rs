@@ -33,10 +33,10 @@ impl DotRequests {
         self.order.push_back(call);
         self.count += 1;
         if self.order.len() > REQUESTS_MAX {
-            if let Some(oldest) = self.order.pop_front() {
-                self.known.remove(&oldest);
-            }
+            let oldest = self.order.pop_front().expect("the queue is full");
+            self.known.remove(&oldest);
         }
+        assert_eq!(self.known.len(), self.order.len(), "the map and the queue have the same requests");
         None
     }
 
