@@ -12,7 +12,7 @@ use crate::maintenance::schedule::Schedule;
 use crate::maintenance::tombstone_purge::is_first_replica;
 use crate::replication::context::Ctx;
 use crate::replication::coordinator::{Background, Coordinator, is_crowded};
-use crate::types::record::Waste;
+use crate::types::record::Reclaimable;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Cleanup {
@@ -40,12 +40,12 @@ impl Cleanup {
     }
 
     /// Follows a change of a stored record.
-    pub(crate) fn changed(&mut self, cx: &Ctx, key: &Key, waste: Option<Waste>) {
-        let Some(due) = waste.and_then(|waste| due_time(cx, key, waste)) else {
+    pub(crate) fn changed(&mut self, cx: &Ctx, key: &Key, reclaimable: Option<Reclaimable>) {
+        let Some(due) = reclaimable.and_then(|reclaimable| due_time(cx, key, reclaimable)) else {
             return self.schedule.remove(key);
         };
         // A busy key must not put off its own compaction.
-        let is_compaction = !matches!(waste, Some(Waste::Value(_)));
+        let is_compaction = !matches!(reclaimable, Some(Reclaimable::Value(_)));
         let keeps_time = is_compaction && self.schedule.time_of(key).is_some_and(|known| known <= due);
         if !keeps_time {
             self.insert(cx, key, due);
@@ -53,13 +53,13 @@ impl Cleanup {
     }
 
     /// Takes a record from the sweep.
-    pub(crate) fn swept(&mut self, cx: &Ctx, key: &Key, waste: Waste) {
-        let Some(due) = due_time(cx, key, waste) else { return };
+    pub(crate) fn swept(&mut self, cx: &Ctx, key: &Key, reclaimable: Reclaimable) {
+        let Some(due) = due_time(cx, key, reclaimable) else { return };
         if self.schedule.contains(key) {
             return;
         }
-        match waste {
-            Waste::Value(_) if due > wall(cx) => self.leave_to_sweep(cx, due),
+        match reclaimable {
+            Reclaimable::Value(_) if due > wall(cx) => self.leave_to_sweep(cx, due),
             _ => _ = self.schedule.insert(key, OVERDUE, usize::MAX),
         }
     }
@@ -95,14 +95,16 @@ impl Cleanup {
 }
 
 /// When this node should clean the record up, if ever.
-fn due_time(cx: &Ctx, key: &Key, waste: Waste) -> Option<Time> {
-    match waste {
-        Waste::Value(expires) => {
+fn due_time(cx: &Ctx, key: &Key, reclaimable: Reclaimable) -> Option<Time> {
+    match reclaimable {
+        Reclaimable::Value(expires) => {
             let rank = cx.owners(key).current.iter().position(|replica| replica.node == cx.config.node)?;
             Some(expires + DELAY + TURN * rank as u32)
         }
-        Waste::Metadata(len) if is_crowded(cx, len) && is_first_replica(cx, key) => Some(wall(cx) + DELAY),
-        Waste::Metadata(_) => None,
+        Reclaimable::Metadata(len) if is_crowded(cx, len) && is_first_replica(cx, key) => {
+            Some(wall(cx) + DELAY)
+        }
+        Reclaimable::Metadata(_) => None,
     }
 }
 

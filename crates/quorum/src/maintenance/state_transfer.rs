@@ -11,12 +11,12 @@
 //! pulls its pages, and [`source`] serves them.
 
 mod checkpoint;
-mod gainers;
 mod lost;
 mod merge;
 mod receiver;
 mod set_aside;
 mod source;
+mod targets;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -88,8 +88,8 @@ impl Maintenance {
     /// Passes a record's change to each index. `age` is how long a tombstone is known to have existed.
     fn index(&mut self, cx: &Ctx, key: &Key, before: Traits, after: Traits, age: Duration) {
         self.anti_entropy.changed(cx, key, before.version, after.version);
-        if before.waste.is_some() || after.waste.is_some() {
-            self.cleanup.changed(cx, key, after.waste);
+        if before.reclaimable.is_some() || after.reclaimable.is_some() {
+            self.cleanup.changed(cx, key, after.reclaimable);
             self.has_format_2 = true;
         }
         if after.tombstone.is_some() {

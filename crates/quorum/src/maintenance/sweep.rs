@@ -71,8 +71,8 @@ impl Sweep {
             let Stored { record: bytes, written } = Stored::decode((&key).into(), bytes);
             match Record::decode(&bytes) {
                 Ok(record) if !cx.is_void(&bytes) => {
-                    if let Some(waste) = record.waste() {
-                        cleanup.swept(cx, &key, waste);
+                    if let Some(reclaimable) = record.reclaimable() {
+                        cleanup.swept(cx, &key, reclaimable);
                     }
                     if let Some(deleted) = Traits::of(Some(&record), Some(&bytes)).tombstone {
                         tombstones.swept(cx, &key, deleted, written);

@@ -7,7 +7,7 @@
 //! | Operation | Phases | Module |
 //! |---|---|---|
 //! | read | `Read`, then `Repair` if it waits for stale replicas | [`read`], [`read_repair`] |
-//! | last-writer-wins write | `Write` | [`mod@write`], [`overtaken`] |
+//! | last-writer-wins write | `Write` | [`mod@write`], [`superseded`] |
 //! | causal write | `Mint`, `Write` | [`causal`] |
 //! | either write with a sloppy quorum | the same, with fallback nodes | [`sloppy`] |
 //! | register write | `Tag`, `Write` | [`register`] |
@@ -24,7 +24,6 @@ mod causal;
 mod consensus;
 mod hedging;
 mod late_acks;
-mod overtaken;
 mod pending;
 mod percentile;
 #[cfg(feature = "consensus")]
@@ -36,6 +35,7 @@ mod round;
 mod shrink;
 mod sloppy;
 mod start;
+mod superseded;
 mod update;
 mod write;
 
@@ -225,7 +225,7 @@ impl Coordinator {
             // It may lose to a concurrent one, as with any clock.
             Answer::Later { stamp, held }
                 if matches!(pending.phase, Phase::Write { .. })
-                    && pending.overtaken.sent.is_some_and(|sent| held > cx.now.since(sent))
+                    && pending.superseded.sent.is_some_and(|sent| held > cx.now.since(sent))
                     && cx.clock.admit(cx.now, stamp).is_err()
                     && cx.clock_lag().is_some() =>
             {
@@ -298,7 +298,7 @@ impl Coordinator {
             pending.timer = None;
             if pending.wake_at() > cx.now {
                 self.put(pending);
-            } else if pending.overtaken.is_awaited {
+            } else if pending.superseded.is_awaited {
                 self.written(cx, pending);
             } else if cx.now >= pending.deadline {
                 self.give_up(cx, pending);

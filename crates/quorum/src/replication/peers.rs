@@ -11,8 +11,8 @@ mod addresses;
 mod drift;
 mod encoding;
 mod features;
-mod flight;
 mod forsaken;
+mod in_flight;
 mod marks;
 pub(crate) mod origin;
 
@@ -26,7 +26,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use self::encoding::Encoding;
 pub(crate) use self::features::is_new_store_of_older_release;
-use self::flight::{Flight, Transfer};
+use self::in_flight::{InFlight, Transfer};
 pub(crate) use self::marks::Marks;
 use crate::replication::context::Ctx;
 use crate::replication::context::metadata::Leftovers;
@@ -86,7 +86,7 @@ struct Link {
     /// The counters of this node's latest marks that were sent and acknowledged.
     sent: u64,
     acknowledged: u64,
-    flight: Flight,
+    in_flight: InFlight,
     support: Option<Support>,
     features: Option<Support>,
     /// The view epoch of the peer's latest hello.

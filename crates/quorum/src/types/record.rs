@@ -134,12 +134,12 @@ pub(crate) struct Traits {
     pub(crate) version: Option<u128>,
     /// For a tombstone, the deletion time in seconds since the Unix epoch, or zero.
     pub(crate) tombstone: Option<u32>,
-    pub(crate) waste: Option<Waste>,
+    pub(crate) reclaimable: Option<Reclaimable>,
 }
 
 /// What a record could shed.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(crate) enum Waste {
+pub(crate) enum Reclaimable {
     /// Its value, from this wall-clock time on.
     Value(Time),
     /// Its earlier generations, once the current one has too many writers and removed dots. This is their number.
@@ -160,7 +160,7 @@ impl Traits {
             }
             _ => Some(digest(bytes)),
         };
-        Self { version, tombstone: version.and(record.tombstone()), waste: record.waste() }
+        Self { version, tombstone: version.and(record.tombstone()), reclaimable: record.reclaimable() }
     }
 }
 
@@ -315,10 +315,12 @@ impl Record {
     }
 
     /// What a cleanup could drop.
-    pub(crate) fn waste(&self) -> Option<Waste> {
+    pub(crate) fn reclaimable(&self) -> Option<Reclaimable> {
         match self {
-            Self::LastWriter(Latest { value: Some(_), expires, .. }) => expires.map(Waste::Value),
-            Self::Crdt(state) if state.tombstone().is_none() => Some(Waste::Metadata(state.metadata_len())),
+            Self::LastWriter(Latest { value: Some(_), expires, .. }) => expires.map(Reclaimable::Value),
+            Self::Crdt(state) if state.tombstone().is_none() => {
+                Some(Reclaimable::Metadata(state.metadata_len()))
+            }
             _ => None,
         }
     }

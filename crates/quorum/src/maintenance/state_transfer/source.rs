@@ -12,7 +12,7 @@ use quorate_storage::internal::keys::after;
 use quorate_storage::io::Urgency;
 use quorate_storage::{Key, KeyspaceId, Scanned};
 
-use super::gainers::{Gainers, gains};
+use super::targets::{TransferTargets, gains};
 use crate::maintenance::record_repair::RecordRepair;
 use crate::replication::context::{Ctx, PAGE_BYTES_MAX};
 use crate::replication::peers::Peers;
@@ -26,7 +26,7 @@ use crate::types::record::{Record, Stored, copy_digest};
 pub(crate) struct TransferSource {
     reading: BTreeMap<ScanId, Reading>,
     checks: BTreeMap<NodeId, KeyspaceCheck>,
-    gainers: Gainers,
+    targets: TransferTargets,
 }
 
 /// A requested page that is being read.
@@ -53,12 +53,12 @@ impl TransferSource {
     /// Forgets what depends on the placement of keys. The receivers repeat their pulls.
     pub(crate) fn view_changed(&mut self) {
         self.reading.clear();
-        self.gainers = Gainers::default();
+        self.targets = TransferTargets::default();
     }
 
     pub(crate) fn written(&mut self, cx: &Ctx, key: &Key) {
         if cx.view.next.is_some() {
-            self.gainers.note(&cx.owners(key));
+            self.targets.note(&cx.owners(key));
         }
     }
 
@@ -103,7 +103,7 @@ impl TransferSource {
         for (key, bytes) in scanned.records {
             let key = Key::new(from.keyspace, key);
             let owners = cx.owners(&key);
-            self.gainers.note(&owners);
+            self.targets.note(&owners);
             let (is_wanted, holders) = match &scope {
                 Scope::Legacy => (true, &[][..]),
                 Scope::Range { is_change, holders } => (!is_change || gains(&owners, to), &holders[..]),
@@ -132,10 +132,10 @@ impl TransferSource {
                 }
             }
         }
-        self.gainers.covered(&from, next.as_ref());
+        self.targets.covered(&from, next.as_ref());
         let is_change = matches!(scope, Scope::Range { is_change: true, .. });
         // If an earlier pass has shown that the receiver gains no key here, the keyspace ends with this page.
-        let next = if is_change && !self.gainers.may_gain(to, from.keyspace) { None } else { next };
+        let next = if is_change && !self.targets.may_gain(to, from.keyspace) { None } else { next };
         // The scan sees writes that are not durable yet. After a crash, this node would reuse their dots.
         if scope == Scope::Legacy {
             let page = Body::Pulled { fill, keyspace: from.keyspace, from: from.bytes, records, next };

@@ -11,8 +11,8 @@ use quorate_storage::Key;
 use quorate_storage::io::Urgency;
 
 use super::Background;
-use super::overtaken::Overtaken;
 use super::round::{Entry, Round, State};
+use super::superseded::Superseded;
 use super::update::Updating;
 use crate::replication::context::Ctx;
 use crate::types::error::{Error, Refusal};
@@ -58,7 +58,7 @@ pub(super) struct Pending {
     /// Whether an earlier request may have stored the write, even if its replica refuses now.
     pub(super) maybe_written: bool,
     /// For a last-writer-wins write, the replicas that had a later value.
-    pub(super) overtaken: Overtaken,
+    pub(super) superseded: Superseded,
     /// For an update of a set, map or counter, the replicas that can apply it.
     pub(super) updating: Updating,
     /// Whether it is a read for a backup, which returns the whole record and changes nothing.

@@ -9,10 +9,10 @@ use quorate_core::Time;
 use quorate_storage::Key;
 
 use super::Coordinator;
-use super::overtaken::Overtaken;
 use super::pending::{Origin, Pending, Phase, Target};
 use super::round::Round;
 use super::sloppy;
+use super::superseded::Superseded;
 use crate::replication::context::Ctx;
 use crate::replication::peers::Peers;
 use crate::types::config::unions;
@@ -196,7 +196,7 @@ impl Pending {
             awaits_reservation: false,
             proposed: None,
             maybe_written: false,
-            overtaken: Overtaken::default(),
+            superseded: Superseded::default(),
             updating: Default::default(),
             is_export: false,
             outbid: 0,

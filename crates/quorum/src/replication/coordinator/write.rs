@@ -13,9 +13,9 @@ use bytes::Bytes;
 use quorate_core::NodeId;
 use quorate_storage::internal::clock::NoStamp;
 
-use super::overtaken::{Verdict, note_overtaken, verdict};
 use super::pending::{Pending, Phase};
 use super::read::durability;
+use super::superseded::{Verdict, note_superseded, verdict};
 use super::{Coordinator, Effect, First, UNEXPECTED, sloppy};
 use crate::replication::context::Ctx;
 use crate::replication::hinted_handoff::PartialWrite;
@@ -65,7 +65,7 @@ impl Coordinator {
         let record =
             Record::LastWriter(Latest { stamp, value: value.clone(), dependencies, expires }).encode();
         let context = Context { seen: Seen::Stamp(stamp), ..Context::default() };
-        pending.overtaken.sent.get_or_insert(cx.now);
+        pending.superseded.sent.get_or_insert(cx.now);
         self.write(cx, pending, record, context, None);
     }
 
@@ -84,9 +84,9 @@ impl Coordinator {
         let lacks = |node| stored_by.is_none_or(|by| by.from != node || by.epoch != cx.epoch);
         let asks = pending.ask_those(cx, Ask::Write { record: record.clone() }, lacks);
         pending.phase = Phase::Write { record, context };
-        pending.overtaken.owners.clear();
-        pending.overtaken.tied.clear();
-        pending.overtaken.is_awaited = false;
+        pending.superseded.owners.clear();
+        pending.superseded.tied.clear();
+        pending.superseded.is_awaited = false;
         self.begin(cx, &mut pending, asks, First::Everyone);
         sloppy::ask_fallbacks(cx, &mut pending, |cx, _, owner| cx.is_suspected(owner));
         if let Some(by) = stored_by {
@@ -100,7 +100,7 @@ impl Coordinator {
         match answer {
             Answer::Done => {}
             // The replica holds a later value, which supersedes the write. That counts as an acknowledgement.
-            Answer::Later { stamp, held } => note_overtaken(cx, &mut pending, reply.from, stamp, held),
+            Answer::Later { stamp, held } => note_superseded(cx, &mut pending, reply.from, stamp, held),
             _ => return self.drop_reply(cx, pending, reply, UNEXPECTED),
         }
         if pending.owners.has(reply.from) {
@@ -128,7 +128,7 @@ impl Coordinator {
         match verdict(cx, &pending) {
             Verdict::Stands => self.written(cx, pending),
             Verdict::Awaits => {
-                pending.overtaken.is_awaited = true;
+                pending.superseded.is_awaited = true;
                 self.put(pending);
             }
             Verdict::Again => self.stamp_again(cx, pending),

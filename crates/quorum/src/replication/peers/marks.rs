@@ -125,7 +125,7 @@ impl Peers {
             }
         }
         let is_news = self.marks.durable.is_some_and(|mark| mark.counter > link.sent);
-        let is_new = transfer.is_none_or(|transfer| link.flight.add(transfer, cx.now));
+        let is_new = transfer.is_none_or(|transfer| link.in_flight.add(transfer, cx.now));
         if is_news && self.marks.paced_until <= cx.now + PACE * BURST {
             self.marks.paced_until = self.marks.paced_until.max(cx.now) + PACE;
             // On its own sequence, so that its echo does not end the transfer that follows it.
@@ -136,7 +136,7 @@ impl Peers {
 
     /// Pings a peer if large messages to it are in flight on this lane. Returns whether there are any.
     pub(crate) fn probe(&mut self, cx: &mut Ctx, to: NodeId, urgency: Urgency) -> bool {
-        let last = self.links.get(&to).and_then(|link| link.flight.last(urgency));
+        let last = self.links.get(&to).and_then(|link| link.in_flight.last(urgency));
         let Some(sequence) = last else { return false };
         self.send_ping(cx, to, sequence, urgency);
         true
@@ -178,7 +178,7 @@ impl Peers {
             return;
         }
         let Some(link) = self.links.get_mut(&from) else { return };
-        link.flight.arrived(ping.sequence, ping.urgency);
+        link.in_flight.arrived(ping.sequence, ping.urgency);
         link.acknowledged = link.acknowledged.max(ping.mark.map_or(0, |mark| mark.counter));
     }
 

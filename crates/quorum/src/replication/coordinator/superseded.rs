@@ -16,7 +16,7 @@ use crate::types::operation::{Context, Seen};
 
 /// The replicas that answered a write with a later value.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Overtaken {
+pub(super) struct Superseded {
     /// When the write was first sent.
     pub(super) sent: Option<Time>,
     /// The replicas whose value arrived before that time.
@@ -44,7 +44,7 @@ impl Coordinator {
     pub(super) fn stamp_again(&mut self, cx: &mut Ctx, mut pending: Box<Pending>) {
         pending.remember_attempt();
         pending.maybe_written = true;
-        pending.overtaken = Overtaken { is_final: true, ..Overtaken::default() };
+        pending.superseded = Superseded { is_final: true, ..Superseded::default() };
         // Replies to the first round do not count for the second.
         self.remove(&pending);
         pending.timer = None;
@@ -56,32 +56,32 @@ impl Coordinator {
 
 /// Records that a replica has a later value. If that arrived after this write was sent, it is concurrent or later,
 /// and wins.
-pub(super) fn note_overtaken(
+pub(super) fn note_superseded(
     cx: &mut Ctx,
     pending: &mut Pending,
     from: NodeId,
     stamp: HybridStamp,
     held: Duration,
 ) {
-    if pending.overtaken.is_final {
+    if pending.superseded.is_final {
         return;
     }
-    let Some(sent) = pending.overtaken.sent else { return };
+    let Some(sent) = pending.superseded.sent else { return };
     // Within a millisecond, timestamps are ordered by their counters, which says nothing about real time.
     let is_tie = matches!(
         &pending.phase,
         Phase::Write { context: Context { seen: Seen::Stamp(own), .. }, .. } if own.hybrid.time() == stamp.time()
     );
     if held > cx.now.since(sent) && cx.clock.observe(cx.now, stamp).is_ok() {
-        pending.overtaken.owners.push(from);
+        pending.superseded.owners.push(from);
     } else if is_tie && !pending.maybe_written && cx.clock.observe(cx.now, stamp).is_ok() {
-        pending.overtaken.tied.push(from);
+        pending.superseded.tied.push(from);
     }
 }
 
 /// Decides whether a write that has met its level is done.
 pub(super) fn verdict(cx: &Ctx, pending: &Pending) -> Verdict {
-    let earlier = &pending.overtaken.owners;
+    let earlier = &pending.superseded.owners;
     let has_it = |node: NodeId| pending.round.tally.has(node) && !earlier.contains(&node);
     // The write stands if the replicas that have really stored it meet the level alone.
     if earlier.is_empty() || (pending.sloppy.is_none() && pending.round.tally.shortfall(has_it).is_none()) {
@@ -104,7 +104,7 @@ pub(super) fn verdict(cx: &Ctx, pending: &Pending) -> Verdict {
 
 /// Repeats a tied write only if no replica stored it. Otherwise the other writer may have read it.
 fn break_tie(cx: &Ctx, pending: &Pending) -> Verdict {
-    let Overtaken { owners: earlier, tied, .. } = &pending.overtaken;
+    let Superseded { owners: earlier, tied, .. } = &pending.superseded;
     if tied.is_empty() || pending.sloppy.is_some() {
         return Verdict::Stands;
     }

@@ -22,7 +22,7 @@ pub(crate) struct Transfer {
 
 /// The large messages in flight to one peer, with their sequence numbers and send times.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Flight {
+pub(super) struct InFlight {
     transfers: VecDeque<(Transfer, u64, Time)>,
     sequence: u64,
 }
@@ -63,7 +63,7 @@ impl Transfer {
     }
 }
 
-impl Flight {
+impl InFlight {
     /// Records a message that is about to be sent. Returns `false` if it is already in flight.
     pub(super) fn add(&mut self, transfer: Transfer, now: Time) -> bool {
         while self.transfers.front().is_some_and(|(.., sent)| now.since(*sent) > AGE_MAX) {

@@ -11,13 +11,13 @@ use crate::types::view::{Member, Owners};
 
 /// What the pages and writes of the current view have shown.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Gainers {
+pub(super) struct TransferTargets {
     nodes: BTreeSet<NodeId>,
     /// The first key of each keyspace that no page has covered; `None` after the last.
     unseen: BTreeMap<KeyspaceId, Option<Bytes>>,
 }
 
-impl Gainers {
+impl TransferTargets {
     /// Notes a key that a page has, or that is written.
     pub(super) fn note(&mut self, owners: &Owners) {
         let next = owners.next.iter().flatten().map(|member| member.node);
