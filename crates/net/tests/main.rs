@@ -21,6 +21,7 @@ mod endpoint;
 mod handle;
 mod hostile;
 mod lanes;
+mod layers;
 mod leaving;
 #[cfg(feature = "metrics")]
 mod metrics;

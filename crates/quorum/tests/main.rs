@@ -11,6 +11,7 @@ mod driver;
 mod faults;
 mod history;
 mod laws;
+mod layers;
 mod membership;
 mod node;
 mod ring;

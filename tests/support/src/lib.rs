@@ -6,6 +6,8 @@
 
 #[cfg(feature = "harm")]
 pub mod harm;
+#[cfg(feature = "layers")]
+pub mod layers;
 #[cfg(feature = "nats")]
 pub mod nats;
 #[cfg(feature = "port")]

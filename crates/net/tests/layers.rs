@@ -1,0 +1,20 @@
+//! The source has the layers that docs/design.md describes.
+
+use std::path::Path;
+
+use quorate_test_support::layers::assert_layers;
+
+#[test]
+fn no_module_imports_from_a_higher_layer_or_in_a_cycle() {
+    let layers: &[&[&str]] = &[
+        &["address", "config", "deadlines", "error", "throttle"],
+        &["frame", "status", "telemetry"],
+        &["dns", "names", "quic", "race", "stream", "tcp", "tls", "trust", "unix", "waiter"],
+        &["boots", "handshake"],
+        &["bulk", "link", "services"],
+        &["guests", "parked", "peer", "reach", "shared"],
+        &["inbound", "listen", "outbound"],
+        &["endpoint", "handle", "manual"],
+    ];
+    assert_layers(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), layers);
+}
