@@ -3,6 +3,7 @@
 use std::ops::{Range, RangeFrom, RangeFull, RangeInclusive, RangeTo};
 
 use bytes::Bytes;
+use quorate_core::internal::prefix_end;
 
 /// A range of keys in byte order, for `scan_range` on a keyspace handle.
 ///
@@ -36,11 +37,7 @@ impl KeyRange {
     /// All keys that start with `prefix`.
     pub fn prefix(prefix: impl Into<Bytes>) -> Self {
         let start = prefix.into();
-        let end = start.iter().rposition(|byte| *byte < u8::MAX).map(|last| {
-            let mut end = start[..=last].to_vec();
-            end[last] += 1;
-            end.into()
-        });
+        let end = prefix_end(&start).map(Bytes::from);
         Self { start, end }
     }
 

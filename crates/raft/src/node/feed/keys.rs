@@ -1,6 +1,7 @@
 //! The range of keys that a subscription follows.
 
 use bytes::Bytes;
+use quorate_core::internal::prefix_end;
 
 /// A set of keys: one key, a prefix or a range, in bytewise order. Text and bytes convert to one key.
 ///
@@ -32,10 +33,7 @@ impl Keys {
     /// The keys that start with `prefix`.
     pub fn prefix(prefix: impl AsRef<[u8]>) -> Self {
         let prefix = prefix.as_ref();
-        match prefix.iter().rposition(|byte| *byte < u8::MAX) {
-            Some(last) => Self::range(prefix, [&prefix[..last], &[prefix[last] + 1]].concat()),
-            None => Self::starting_at(prefix),
-        }
+        Self { end: prefix_end(prefix).map(Bytes::from), ..Self::starting_at(prefix) }
     }
 
     /// The keys from `start` up to but not including `end`. There are none unless `start < end`.
