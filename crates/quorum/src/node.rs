@@ -93,6 +93,7 @@ pub struct Node {
     /// When the timers last ran.
     woken: Time,
     /// Whether the node has found a cluster behind its seed, and has neither become a member nor been removed.
+    #[cfg_attr(not(feature = "procedures"), expect(dead_code, reason = "only a procedure adds a node"))]
     is_joining: bool,
     /// When the peers that have failed the driver's probe may be asked again.
     #[cfg(feature = "driver")]
