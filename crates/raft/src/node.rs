@@ -29,6 +29,8 @@ mod no_leader;
 mod read_clock;
 pub mod recovery;
 pub(crate) mod stop;
+#[cfg(feature = "typed")]
+mod typed_state;
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -118,7 +120,8 @@ impl<S: StateMachine> Node<S> {
         // The log must be replayed first.
         self.any.read_barrier().await?;
         let stamped = self.any.ask(driver::Request::StampedTerm).await;
-        Ok(Some(stamped.map_err(|_| crate::types::error::ReadError::Stopped)?) == self.any.term_at_start)
+        Ok(Some(stamped.map_err(|_| crate::types::error::ReadError::Stopped)?)
+            == self.any.typed.term_at_start)
     }
 }
 

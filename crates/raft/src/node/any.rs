@@ -3,9 +3,8 @@
 //! Generic code is compiled again for each state machine type, in the user's crate. So [`Node`](super::Node) only converts
 //! commands, responses and reads, and leaves the work to [`AnyNode`], which is compiled once.
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
-#[cfg(feature = "typed")]
-use std::sync::{Weak, atomic::AtomicBool};
 use std::time::Duration;
 
 use quorate_core::{NodeId, Schema};
@@ -17,13 +16,14 @@ use tokio::sync::watch;
 
 use super::driver::seed::Seeding;
 use super::driver::{Findings, Quota, RaftHost, ReadLimit};
-#[cfg(feature = "typed")]
 use super::feed::buffer::Buffer;
 use super::logging::Origin;
 use super::no_leader::NoLeader;
 use super::read_clock::ReadClock;
 use super::sessions::Sessions;
 use super::stop::{Stop, StopReason};
+#[cfg(feature = "typed")]
+use super::typed_state::TypedState;
 use crate::engine::status::Availability;
 use crate::engine::{Event, Status};
 use crate::storage::StorageClaim;
@@ -41,8 +41,10 @@ pub(crate) struct AnyNode {
     pub(super) published: Observer<Status, Event>,
     pub(super) token: Arc<Mutex<ReadToken>>,
     /// Whether the node has been ready since it started.
-    #[cfg(feature = "typed")]
+    #[cfg_attr(not(feature = "typed"), expect(dead_code, reason = "only clients need it"))]
     pub(super) was_ready: Arc<AtomicBool>,
+    #[cfg_attr(not(feature = "typed"), expect(dead_code, reason = "only clients need it"))]
+    pub(super) feed: Arc<Buffer>,
     pub(super) command_bytes_max: usize,
     pub(super) proposal_timeout: Duration,
     pub(super) change_timeout: Duration,
@@ -50,10 +52,6 @@ pub(crate) struct AnyNode {
     pub(super) schema: Schema,
     /// The program's version under an exact schema, and otherwise zero. Until the cluster has it, commands may be transcoded.
     pub(super) exact_version: u32,
-    #[cfg(feature = "typed")]
-    pub(crate) ignored_fields: quorate_core::schema::IgnoredFields,
-    #[cfg(feature = "typed")]
-    pub(super) term_at_start: Option<crate::types::entry::Term>,
     pub(super) sessions: Sessions,
     pub(super) quota: Arc<Quota>,
     pub(super) reads: ReadLimit,
@@ -61,12 +59,7 @@ pub(crate) struct AnyNode {
     pub(super) findings: Arc<Findings>,
     pub(super) no_leader: Arc<Mutex<NoLeader>>,
     #[cfg(feature = "typed")]
-    pub(crate) commits_versions_manually: bool,
-    #[cfg(feature = "typed")]
-    pub(super) feed: Arc<Buffer>,
-    /// The transport and the group, for a server. Weak, so that a stopped node releases the transport.
-    #[cfg(feature = "typed")]
-    pub(super) endpoint: std::panic::AssertUnwindSafe<Option<(Weak<dyn Transport>, u64)>>,
+    pub(crate) typed: TypedState,
     pub(super) _claim: StorageClaim,
 }
 
@@ -134,7 +127,7 @@ impl AnyNode {
     }
 
     pub(crate) fn endpoint(&self) -> Option<(Arc<dyn Transport>, u64)> {
-        self.endpoint.as_ref().and_then(|(transport, group)| Some((transport.upgrade()?, *group)))
+        self.typed.endpoint()
     }
 
     pub(crate) fn session_timeout(&self) -> Duration {

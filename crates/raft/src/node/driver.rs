@@ -3,7 +3,7 @@
 //!
 //! | Runs | Where | Module |
 //! |---|---|---|
-//! | the engine | the event loop, which must not block | this one |
+//! | the engine | the event loop, which must not block | this one, set up by `start` |
 //! | writes, syncs and reads of the log | the storage's thread | `disk` |
 //! | applies, reads, snapshots and restores | the state machine's task | `applier` |
 //! | the storage's health check and scrub | a task of its own | `monitor` |
@@ -19,26 +19,24 @@ mod monitor;
 mod observer;
 mod queue;
 pub(crate) mod seed;
+mod start;
 mod upgrade;
 mod watchdog;
 mod work;
 
-use std::collections::VecDeque;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use quorate_core::{Core, Time};
-use quorate_driver::{Builder, Context, Driver, Host, handle, simulation};
+use quorate_core::Time;
+use quorate_driver::{Context, Host, simulation};
 use tokio::sync::oneshot;
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use self::applier::Worker;
-use self::disk::{Disk, DiskJob};
-use self::integrity::{Policy, ScrubTimer};
-use self::monitor::Monitor;
+use self::disk::DiskJob;
 use self::observer::Observer;
 use self::seed::{FailureNotice, SeedRequest};
+pub(crate) use self::start::{Opened, start};
 pub(crate) use self::upgrade::Findings;
 use self::work::{AdminReply, Job, Replies, Waiting};
 pub(crate) use self::work::{Pending, Quota, ReadJob, ReadLimit, Reply, Request};
@@ -46,19 +44,16 @@ use crate::engine::io::{Committed, ProposalId, ReadId};
 use crate::engine::status::Availability;
 use crate::engine::tasks::{HealStep, SnapshotTask, Task};
 use crate::engine::{
-    AdminRequest, AnyApplier, EncodedCommand, Engine, EngineInput, EngineOutput, Event, Input, Output,
-    Snapshots, Status, deferral,
+    AdminRequest, EncodedCommand, Engine, EngineInput, EngineOutput, Event, Input, Output, Snapshots,
+    deferral,
 };
 use crate::node::feed::buffer::Buffer;
-use crate::node::links::{Inbox, Links, addresses};
+use crate::node::links::{Links, addresses};
 use crate::node::logging::log;
-use crate::node::no_leader::{NoLeader, NoLeaderProbe};
+use crate::node::no_leader::NoLeaderProbe;
 use crate::node::stop::{Stop, StopReason};
-use crate::storage::{Damage, HealthCheck, Storage};
-use crate::types::config::Config;
 use crate::types::entry::EntryPayload;
-use crate::types::error::{AdminError, ProposeError, ReadError, StartError};
-use crate::types::read_token::ReadToken;
+use crate::types::error::{AdminError, ProposeError, ReadError};
 
 /// Executes the engine's outputs, and holds the calls that wait for them.
 pub(crate) struct RaftHost {
@@ -89,126 +84,6 @@ pub(crate) struct RaftHost {
     next_clock: Time,
     /// In a simulation, the wall clock at the start.
     start_time: Option<SystemTime>,
-}
-
-/// A started node, and the channels through which handles observe it.
-pub(crate) struct Running {
-    pub(crate) driver: Driver<RaftHost>,
-    pub(crate) published: handle::Observer<Status, Event>,
-    pub(crate) token: Arc<Mutex<ReadToken>>,
-    #[cfg(feature = "typed")]
-    pub(crate) was_ready: Arc<std::sync::atomic::AtomicBool>,
-    pub(crate) quota: Arc<Quota>,
-    #[cfg(feature = "typed")]
-    pub(crate) feed: Arc<Buffer>,
-    pub(crate) findings: Arc<Findings>,
-    pub(super) no_leader: Arc<Mutex<NoLeader>>,
-}
-
-/// A storage after its recovery.
-pub(crate) struct Opened {
-    pub(crate) storage: Box<dyn Storage>,
-    pub(crate) check: Option<HealthCheck>,
-    /// Set if the recovery of a log that heals has failed.
-    pub(crate) damage: Option<Damage>,
-}
-
-/// Starts the links and the tasks of a node on the current runtime.
-pub(crate) fn start(
-    config: &Config,
-    mut core: Engine,
-    Opened { storage, check, damage }: Opened,
-    mut applier: Box<AnyApplier>,
-    links: Arc<dyn Links>,
-) -> Result<Running, StartError> {
-    let snapshots = core.attach_any(&mut applier, storage.as_ref())?;
-    let healer = check.as_ref().and_then(HealthCheck::healer);
-    core.run_in_node(&mut applier, healer.is_some());
-    if let Some(links) = links.transport_links() {
-        core.bind_cluster(&**links.transport())?;
-    }
-    if let Some(damage) = damage {
-        core.handle(Time::ZERO, damage.into());
-    }
-    // The first hellos carry the clock.
-    core.handle(Time::ZERO, EngineInput::WallClock(config.start_time.unwrap_or_else(wall_clock)));
-    let requests_max = config.proposals_max.saturating_add(config.reads_max);
-    let builder = Builder::new().name(config.node).requests_max(requests_max);
-    links.configure(config);
-    links.start(Inbox::new(builder.inbox().clone()))?;
-    let observer = Observer::new(config, core.status(), core.read_token());
-    let published = observer.publisher.observer();
-    let token = Arc::clone(&observer.token);
-    #[cfg(feature = "typed")]
-    let was_ready = Arc::clone(&observer.was_ready);
-    let (jobs, queue) = queue::queue();
-    let quota = Arc::new(Quota::new(config));
-    let feed = Arc::new(Buffer::new(applier.applied().index, config.feed_bytes_max));
-    let findings = Arc::new(Findings::new(&snapshots));
-    let no_leader = Arc::default();
-    let worker = Worker {
-        origin: observer.origin.clone(),
-        findings: Arc::clone(&findings),
-        feed: Arc::clone(&feed),
-        quota: Arc::clone(&quota),
-        jobs: queue,
-        publisher: Arc::downgrade(&observer.publisher),
-        backlog: VecDeque::new(),
-        inbox: builder.inbox().clone(),
-        snapshots: snapshots.clone(),
-        writers: JoinSet::new(),
-        flushed: None,
-        on_thread: config.apply_on_thread,
-        inline: !config.snapshot_on_thread
-            && !config.apply_on_thread
-            && (!applier.is_on_disk() || simulation::is_active()),
-        policy: Policy {
-            quarantines: config.quarantine,
-            has_known_path: applier.state.damage.is_some() || applier.has_known_path(),
-        },
-        scrub: applier.is_on_disk().then(|| Box::new(ScrubTimer::new(config.scrub_interval))),
-        is_damaged: applier.state.damage.is_some(),
-        simulated_load_time: simulation::DiskStall::current()
-            .map_or(Duration::ZERO, |disk| disk.snapshot_load_time()),
-        start: Instant::now(),
-        check_interval: config.proposal_timeout.min(config.read_timeout) / 16,
-    };
-    let host = RaftHost {
-        links: Arc::clone(&links),
-        disk_acknowledges: storage.blocks() && !simulation::is_active() && links.sends_from_any_thread(),
-        applier: tokio::spawn(worker.run(applier)),
-        seeding: None,
-        failure_notice: None,
-        no_leader: NoLeaderProbe::new(Arc::clone(&no_leader)),
-        jobs,
-        proposals: Waiting::new(),
-        quota: Arc::clone(&quota),
-        feed: FeedGuard(Arc::clone(&feed)),
-        reads: Waiting::new(),
-        admin: Waiting::new(),
-        observer,
-        snapshots: snapshots.clone(),
-        proposal_timeout: config.proposal_timeout,
-        read_timeout: config.read_timeout,
-        next_links_poll: Time::ZERO,
-        links_poll_interval: config.election_timeout_min,
-        next_clock: Time::ZERO,
-        start_time: config.start_time,
-    };
-    let monitor = check.map(|check| Monitor::start(check, config.scrub_interval, builder.inbox()));
-    let disk = Disk::new(config, storage, snapshots, Arc::downgrade(&links), monitor, healer);
-    Ok(Running {
-        driver: builder.start(core, host, disk),
-        published,
-        token,
-        #[cfg(feature = "typed")]
-        was_ready,
-        quota,
-        #[cfg(feature = "typed")]
-        feed,
-        findings,
-        no_leader,
-    })
 }
 
 impl Host for RaftHost {
@@ -262,17 +137,7 @@ impl Host for RaftHost {
             #[cfg(feature = "typed")]
             Request::StampedTerm(reply) => self.queue_job(Job::StampedTerm(reply)),
             Request::Backup(history, job) => self.queue_job(Job::Backup(cx.core().lineage(), history, job)),
-            Request::Seed(SeedRequest::Own(task, notice)) => {
-                self.seeding = Some(task);
-                self.failure_notice = Some(*notice);
-            }
-            Request::Seed(SeedRequest::Overview(reply)) => drop(reply.send(cx.core().overview())),
-            Request::Seed(SeedRequest::Form(formation)) => cx.core_mut().form(formation),
-            Request::Seed(SeedRequest::ClusterMissing(processes)) => {
-                cx.core_mut().cluster_is_missing(processes)
-            }
-            Request::Seed(SeedRequest::Unsettled(is_unsettled)) => cx.core_mut().set_unsettled(is_unsettled),
-            Request::Seed(SeedRequest::Emit(event)) => self.observer.event(event),
+            Request::Seed(request) => self.seed_request(request, cx),
         }
     }
 
@@ -303,21 +168,7 @@ impl Host for RaftHost {
                 None => {}
             },
             EngineOutput::Stop(problem) => cx.stop(Stop::Failed(StopReason::Misconfigured(problem))),
-            EngineOutput::Snapshot(SnapshotTask(Task::Heal(step))) => {
-                if let HealStep::Suspend = step {
-                    self.fail_calls(cx);
-                }
-                cx.submit(DiskJob::Heal(step));
-            }
-            EngineOutput::Snapshot(SnapshotTask(Task::KeepState)) => {
-                self.queue_job(Job::BackUpContradicted(cx.core().lineage()))
-            }
-            EngineOutput::Snapshot(SnapshotTask(Task::BackUpState)) => {
-                self.queue_job(Job::BackUpOverruled(cx.core().lineage()))
-            }
-            EngineOutput::Snapshot(SnapshotTask(Task::TryMigration)) => self.queue_job(Job::TryMigration),
-            EngineOutput::Snapshot(SnapshotTask(Task::NoteDataRead)) => self.queue_job(Job::NoteDataRead),
-            EngineOutput::Snapshot(task) => cx.submit(DiskJob::Snapshot(task)),
+            EngineOutput::Snapshot(task) => self.route_task(task, cx),
             EngineOutput::SyncStateMachine => self.queue_job(Job::Sync),
             EngineOutput::Digest => self.queue_job(Job::Digest),
         }
@@ -405,6 +256,37 @@ impl RaftHost {
         self.observer.metrics.proposals.increment(1);
         let id = ProposalId(self.proposals.insert(reply));
         cx.handle(EngineInput::Propose { id, command });
+    }
+
+    fn seed_request(&mut self, request: SeedRequest, cx: &mut Context<'_, Self>) {
+        match request {
+            SeedRequest::Own(task, notice) => {
+                self.seeding = Some(task);
+                self.failure_notice = Some(*notice);
+            }
+            SeedRequest::Overview(reply) => drop(reply.send(cx.core().overview())),
+            SeedRequest::Form(formation) => cx.core_mut().form(formation),
+            SeedRequest::ClusterMissing(processes) => cx.core_mut().cluster_is_missing(processes),
+            SeedRequest::Unsettled(is_unsettled) => cx.core_mut().set_unsettled(is_unsettled),
+            SeedRequest::Emit(event) => self.observer.event(event),
+        }
+    }
+
+    /// Passes a task to the state machine's task if it needs the state, and otherwise to the storage's thread.
+    fn route_task(&mut self, task: SnapshotTask, cx: &mut Context<'_, Self>) {
+        match task {
+            SnapshotTask(Task::KeepState) => self.queue_job(Job::BackUpContradicted(cx.core().lineage())),
+            SnapshotTask(Task::BackUpState) => self.queue_job(Job::BackUpOverruled(cx.core().lineage())),
+            SnapshotTask(Task::TryMigration) => self.queue_job(Job::TryMigration),
+            SnapshotTask(Task::NoteDataRead) => self.queue_job(Job::NoteDataRead),
+            SnapshotTask(Task::Heal(step)) => {
+                if let HealStep::Suspend = step {
+                    self.fail_calls(cx);
+                }
+                cx.submit(DiskJob::Heal(step));
+            }
+            task => cx.submit(DiskJob::Snapshot(task)),
+        }
     }
 
     fn raft_output(&mut self, output: Output, cx: &mut Context<'_, Self>) {

@@ -1,30 +1,34 @@
 //! Starts a node: checks its config, recovers its storage and starts its tasks.
 
+mod effective_config;
+
 use std::hash::{Hash, Hasher};
 use std::marker::PhantomData;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use quorate_core::{Fingerprint, Time};
+use quorate_core::{Fingerprint, Schema, Time};
 use quorate_driver::simulation;
 use quorate_transport::Transport;
 use tokio::task::spawn_blocking;
 
+use self::effective_config::{fit_to_environment, fit_to_healing, rejected};
 use super::driver::seed::{self, Seeding};
 use super::driver::{self, Opened, ReadLimit};
-use super::links::{Links, TransportGroups, addresses};
+use super::links::{Links, TransportGroups, TransportLinks, addresses};
 use super::logging::{Origin, log};
 use super::read_clock::ReadClock;
 use super::sessions::Sessions;
 use super::stop::{self, StopReason};
+#[cfg(feature = "typed")]
+use super::typed_state::TypedState;
 use super::{AnyNode, Node};
 use crate::engine::status::Availability;
 use crate::engine::{AnyApplier, Applier, ApplyError, Engine};
 use crate::storage::{Damage, HealthCheck, Recovered, Storage, StorageError};
 use crate::types::config::{Config, Draws};
-use crate::types::error::{SettingError, StartError};
-use crate::types::membership::Configuration;
+use crate::types::error::{SettingError, StartError, UnusableAddress};
 use crate::types::state_machine::StateMachine;
 use crate::types::state_machine::interceptor::Interceptor;
 
@@ -132,6 +136,7 @@ fn start(
     Box::pin(run(config, storage, applier, links, draws))
 }
 
+/// Runs the phases of a start. The checks that need no storage come first, and the node sends nothing before the last check.
 async fn run(
     mut config: Config,
     mut storage: Box<dyn Storage>,
@@ -139,49 +144,39 @@ async fn run(
     links: Arc<dyn Links>,
     draws: Draws,
 ) -> Result<Arc<AnyNode>, StartError> {
-    config.snapshot_on_thread &= !simulation::is_active();
-    // Only an empty node is refused for this, so that it does not keep a member from restarting.
+    // 1. Check the config, before a mistake in it can touch the storage. A repeated ID must not keep a member from restarting, so
+    // that error waits until the storage shows whether the node is empty.
     let repeated = config.repeated.take();
     config.check().map_err(|error| rejected(&config, error))?;
     let seed_links = seed::check(&config, links.as_ref())?;
-    fit(&mut config, links.message_bytes_max(), storage.entry_bytes_max())
-        .map_err(|error| rejected(&config, error))?;
-    if !links.supports_envelopes() {
-        log!(warn, config, "these links keep the cluster in format 1; see `Links::supports_envelopes`");
-        config.format_version = 1;
-    }
+
+    // 2. Recover the storage. The claim comes first, because a recovery may write.
+    fit_to_environment(&mut config, links.as_ref(), storage.as_ref())?;
     let claim = storage.claim()?;
     let (storage, recovered) = recover(storage).await?;
-    config.quarantine |= storage.check.as_ref().and_then(HealthCheck::healer).is_some();
+    fit_to_healing(&mut config, &storage);
     let snapshot = recovered.snapshot.as_ref().map_or(0, |snapshot| snapshot.last.index);
-    if recovered.latest_membership().is_none() && storage.damage.is_none() {
-        if let Some(error) = repeated {
-            return Err(error.into());
-        }
-        addresses::check_config(links.as_ref(), &config)?;
-        if let Some(links) = &seed_links {
-            seed::check_dial(&config, links)?;
-        }
+
+    // 3. Check the addresses. An empty node has no others, but a member finds its peers in its log.
+    let is_empty = recovered.latest_membership().is_none() && storage.damage.is_none();
+    if is_empty {
+        check_addresses(&config, repeated, links.as_ref(), seed_links.as_ref())?;
     } else if let Some(error) = repeated {
         log!(error, config, %error, "invalid member list; using the ID's last address");
     }
+
+    // 4. Build the engine, which refuses another node's storage before the state machine's database is read.
     #[cfg(feature = "typed")]
-    let term_at_start = last_own_term(&recovered);
+    let typed = TypedState::new(&config, &recovered, links.as_ref());
     let core = Engine::new(config.clone(), recovered, draws.boot, draws.seed, Time::ZERO)?;
     let mut applier = stop::guarded(applier).map_err(StopReason::into_start_error)?;
     applier.state.session_bytes_max = config.session_bytes_max;
-    let uses_time = applier.uses_time();
-    let schema = applier.state.facts.schema;
-    let transcoder = applier.state.facts.transcoder.filter(|transcoder| transcoder.schema.is_exact());
-    let has_codec = applier.state.facts.has_response_codec;
-    #[cfg(feature = "typed")]
-    let endpoint = links.transport_links().map(|links| (Arc::downgrade(links.transport()), config.group));
+    let machine = MachineFacts::of(&applier);
+
+    // 5. Start the tasks. The seed's task calls the driver, and dropping the node stops them all.
     let running = driver::start(&config, core, storage, applier, links)?;
     let driver = Arc::new(running.driver);
     let seeding = seed_links.and_then(|links| Seeding::start(&config, Arc::clone(&driver), &links));
-    // Session IDs must differ between nodes, and between the starts of one node.
-    let mut prefix = Fingerprint::default();
-    (config.node, draws.boot, draws.seed).hash(&mut prefix);
     let node = Arc::new(AnyNode {
         node: config.node,
         origin: Origin::of(&config),
@@ -190,77 +185,79 @@ async fn run(
         service: Default::default(),
         published: running.published,
         token: running.token,
-        #[cfg(feature = "typed")]
         was_ready: running.was_ready,
+        feed: running.feed,
         command_bytes_max: config.command_bytes_max,
         proposal_timeout: config.proposal_timeout,
         change_timeout: config.change_timeout,
-        uses_time,
-        schema,
-        exact_version: transcoder.map_or(0, |transcoder| transcoder.version),
-        #[cfg(feature = "typed")]
-        ignored_fields: Default::default(),
-        #[cfg(feature = "typed")]
-        term_at_start,
-        sessions: Sessions {
-            has_codec,
-            prefix: prefix.finish(),
-            opened: 0.into(),
-            timeout: config.session_timeout,
-            max: config.sessions_max as u64,
-        },
+        uses_time: machine.uses_time,
+        schema: machine.schema,
+        exact_version: machine.exact_version,
+        sessions: sessions(&config, &draws, &machine),
         quota: running.quota,
         reads: ReadLimit::new(config.reads_max),
         read_clock: ReadClock::new(config.heartbeat_interval),
         findings: running.findings,
         no_leader: running.no_leader,
         #[cfg(feature = "typed")]
-        commits_versions_manually: config.manual_version_commit,
-        #[cfg(feature = "typed")]
-        feed: running.feed,
-        #[cfg(feature = "typed")]
-        endpoint: AssertUnwindSafe(endpoint),
+        typed,
         _claim: claim,
     });
-    // The caller must not see the initial state in place of the stored snapshot.
+
+    // 6. Wait for the restore, because the caller must not see the initial state in place of the stored snapshot.
     node.wait(|status| status.applied >= snapshot || status.availability == Availability::Quarantined)
         .await
         .map_err(StopReason::into_start_error)?;
     Ok(node)
 }
 
-/// Logs the value of an invalid setting, for which [`StartError::Config`] has no room.
-fn rejected(config: &Config, error: SettingError) -> StartError {
-    log!(error, config, "the node did not start: invalid Raft config: {error}");
-    StartError::Config(error.into())
+/// What the handles must know about the state machine, which moves to its own task.
+struct MachineFacts {
+    uses_time: bool,
+    schema: Schema,
+    exact_version: u32,
+    has_response_codec: bool,
 }
 
-/// Lowers the size limits to fit the links and the storage.
-fn fit(config: &mut Config, message_bytes_max: usize, entry_bytes_max: usize) -> Result<(), SettingError> {
-    let room = message_bytes_max.saturating_sub(MESSAGE_OVERHEAD_BYTES);
-    let field = "command_bytes_max";
-    if room == 0 {
-        let value = format!("{} with a limit of {message_bytes_max}", config.command_bytes_max);
-        return Err(SettingError::new(field, "needs a transport message limit above 16 KiB", value));
-    }
-    if entry_bytes_max == 0 {
-        let value = format!("{} with a limit of 0", config.command_bytes_max);
-        return Err(SettingError::new(field, "needs a storage entry limit above zero", value));
-    }
-    config.configuration_bytes_max = config.configuration_bytes_max.min(entry_bytes_max);
-    if let Some(first) = &config.bootstrap {
-        let addresses: usize = config.addresses.values().map(String::len).sum();
-        if Configuration::of_voters(first).stored_bytes_max() + addresses > config.configuration_bytes_max {
-            log!(warn, config, "the member list is too large for a log entry in format 2; using format 1");
-            config.format_version = 1;
+impl MachineFacts {
+    fn of(applier: &AnyApplier) -> Self {
+        let facts = &applier.state.facts;
+        let exact = facts.transcoder.filter(|transcoder| transcoder.schema.is_exact());
+        Self {
+            uses_time: applier.uses_time(),
+            schema: facts.schema,
+            exact_version: exact.map_or(0, |transcoder| transcoder.version),
+            has_response_codec: facts.has_response_codec,
         }
     }
-    config.entry_bytes_max = entry_bytes_max.min(room);
-    config.command_bytes_max = config.command_bytes_max.min(entry_bytes_max);
-    for limit in
-        [&mut config.command_bytes_max, &mut config.append_bytes_max, &mut config.snapshot_chunk_bytes]
-    {
-        *limit = (*limit).min(room);
+}
+
+fn sessions(config: &Config, draws: &Draws, machine: &MachineFacts) -> Sessions {
+    // Session IDs must differ between nodes, and between the starts of one node.
+    let mut prefix = Fingerprint::default();
+    (config.node, draws.boot, draws.seed).hash(&mut prefix);
+    Sessions {
+        has_codec: machine.has_response_codec,
+        prefix: prefix.finish(),
+        opened: 0.into(),
+        timeout: config.session_timeout,
+        max: config.sessions_max as u64,
+    }
+}
+
+/// Checks that an empty node can reach its cluster. `repeated` is an ID that the member list gives two addresses.
+fn check_addresses(
+    config: &Config,
+    repeated: Option<UnusableAddress>,
+    links: &dyn Links,
+    seed_links: Option<&TransportLinks>,
+) -> Result<(), StartError> {
+    if let Some(error) = repeated {
+        return Err(error.into());
+    }
+    addresses::check_config(links, config)?;
+    if let Some(links) = seed_links {
+        seed::check_dial(config, links)?;
     }
     Ok(())
 }
@@ -275,17 +272,6 @@ async fn recover(storage: Box<dyn Storage>) -> Result<(Opened, Recovered), Start
         Ok(Err(_)) => Err(StorageError::Failed("Storage::recover panicked".to_owned()).into()),
         Err(_) => Err(StorageError::Failed("the runtime was shut down".to_owned()).into()),
     }
-}
-
-/// The term of the last entry. `None` if a restore or a recovery has left that entry, so it may be the old cluster's.
-#[cfg(feature = "typed")]
-fn last_own_term(recovered: &Recovered) -> Option<crate::types::entry::Term> {
-    let latest = Configuration::from_membership(recovered.latest_membership()?).ok()?;
-    let is_untouched = latest.changes.is_empty() && latest.version == recovered.last;
-    if is_untouched {
-        return None;
-    }
-    Some(recovered.terms.last().map_or(recovered.before_first.term, |run| run.term))
 }
 
 /// A corrupt log that heals yields an empty state, with the identity that it has recorded.
@@ -304,6 +290,3 @@ fn open(mut storage: Box<dyn Storage>) -> Result<(Opened, Recovered), StorageErr
     let hard_state = identity.replacement(0);
     Ok((Opened { storage, check, damage }, Recovered { hard_state, ..Recovered::default() }))
 }
-
-/// Space reserved in a message for headers and for a snapshot chunk's configuration.
-const MESSAGE_OVERHEAD_BYTES: usize = 16 << 10;

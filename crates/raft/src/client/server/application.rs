@@ -59,7 +59,7 @@ fn decode_command<S: Service>(node: &AnyNode, bytes: &Bytes) -> Result<S::Comman
     }
     let mut dropped = Dropped { is_from_newer: true, ..Dropped::new(node.schema()) };
     let command = S::Command::decode_noting(bytes, &mut dropped)?;
-    node.ignored_fields.admit(&dropped).map_err(CommandError)?;
+    node.typed.ignored_fields.admit(&dropped).map_err(CommandError)?;
     Ok(command)
 }
 

@@ -212,7 +212,7 @@ impl Responder {
         // An older server would not decode such a command, or would drop its new fields.
         let current = ready(&self.node).await?.application_version;
         if required > current {
-            let is_manual = self.node.commits_versions_manually;
+            let is_manual = self.node.typed.commits_versions_manually;
             return Err(ProposeError::VersionRequired { required, current, is_manual }.into());
         }
         let prepared = (application.prepare)(&self.node, caller, &bytes)?;

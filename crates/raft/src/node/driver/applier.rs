@@ -3,6 +3,8 @@
 //! The engine queues a confirmed read behind the applies that the read must see. The task keeps that order, which is what
 //! makes the read linearizable.
 
+mod slow_jobs;
+
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -17,23 +19,22 @@ use quorate_driver::handle::Publisher;
 use tokio::sync::oneshot;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, timeout};
+use tracing::Span;
 
-use super::diverged::{self, back_up_contradicted, back_up_overruled};
-use super::integrity::{Policy, STEP_BYTES, ScrubTimer};
+use super::integrity::{Policy, ScrubTimer};
 use super::observer::publish;
-use super::watchdog::Watchdog;
-use super::work::{Job, Quota, ReadJob, Replies};
+use super::watchdog::{Reservation, Watchdog};
+use super::work::{Job, Quota, Replies};
 use super::{Findings, RaftHost, queue};
 use crate::engine::status::Availability;
-use crate::engine::streams::Pace;
 use crate::engine::{
-    Answers, AnyApplier, ApplyError, EngineInput, Event, Input, SnapshotReader, Snapshots, Status,
+    Answers, AnyApplier, ApplyError, Committed, EngineInput, Event, Input, Snapshots, Status,
 };
 use crate::node::feed::buffer::{self, Buffer, Emitted};
 use crate::node::logging::{Origin, log};
 use crate::node::stop::{Stop, StopReason, guarded, panicked};
-use crate::storage::{Damage, StorageError};
-use crate::types::entry::Index;
+use crate::storage::Damage;
+use crate::types::entry::{EntryPayload, Index};
 use crate::types::error::{ProposeError, ReadError};
 
 /// Runs applies, reads, snapshots and restores in the engine's order.
@@ -109,34 +110,22 @@ impl Worker {
                 watchdog.release_woken_task();
             }
             woke_engine = !matches!(job, Some(Job::Read(..)));
-            let on_pool = match &job {
-                Some(Job::Apply(..)) => self.on_thread || applier.may_block(),
-                Some(Job::Read(..)) => applier.may_block(),
-                _ => true,
-            };
-            // Application code may run on this worker only if the runtime keeps another one free.
-            let reservation = if on_pool { None } else { watchdog.reserve() };
-            let on_pool = on_pool || (reservation.is_none() && !self.inline);
+            let Some(job) = job else { return Ok(()) };
+            let reservation = self.reserve_worker(&job, &mut applier, &watchdog);
             match job {
-                None => return Ok(()),
-                Some(job) if self.is_damaged && !matches!(job, Job::Restore(_)) => self.refuse(job),
-                Some(Job::Apply(batch, mut replies)) => {
-                    let outcome;
+                job if self.is_damaged && !matches!(job, Job::Restore(_)) => self.refuse(job),
+                Job::Apply(batch, mut replies) => {
                     let version = applier.state_version();
-                    let slots = Vec::from_iter(replies.iter_mut().map(|reply| reply.as_mut()?.slot.take()));
-                    let span = span.clone();
-                    let apply = move |applier: &mut AnyApplier| {
-                        span.in_scope(|| buffer::collect(|| applier.apply(batch, slots)))
-                    };
-                    if on_pool {
-                        (applier, outcome) =
-                            Box::pin(self.run_blocking(applier, &mut replies, apply)).await?;
-                    } else {
+                    let apply = applying(batch, &mut replies, span.clone());
+                    let outcome;
+                    if let Some(_reservation) = reservation {
                         let applied =
                             watchdog.run(|| guarded(|| self.policy.contain(apply(&mut applier))))?;
                         outcome = self.unless_damaged(applied);
+                    } else {
+                        (applier, outcome) =
+                            Box::pin(self.run_blocking(applier, &mut replies, apply)).await?;
                     }
-                    drop(reservation);
                     let Some((answers, events)) = outcome else {
                         self.refuse(Job::Apply(Vec::new(), replies));
                         continue;
@@ -152,7 +141,7 @@ impl Worker {
                     }
                     self.finish_batch(&mut applier, replies, answers, events)?;
                 }
-                Some(Job::Read(read, _)) if !on_pool => {
+                Job::Read(read, _) if reservation.is_some() => {
                     watchdog.run(|| read(Ok((applier.machine(), applier.query_context()))));
                     drop(reservation);
                     if applier.is_on_disk() {
@@ -161,11 +150,30 @@ impl Worker {
                     }
                 }
                 // Boxed, to keep the task of an idle group small.
-                Some(job) => applier = Box::pin(self.run_slow(applier, job)).await?,
+                job => applier = Box::pin(self.run_slow(applier, job)).await?,
             }
             // Yield to the engine's task, which may share this thread.
             tokio::task::consume_budget().await;
         }
+    }
+
+    /// Decides where a job runs. With a reservation it stays on this task, and otherwise it moves to the blocking pool.
+    fn reserve_worker(
+        &self,
+        job: &Job,
+        applier: &mut AnyApplier,
+        watchdog: &Watchdog,
+    ) -> Option<Reservation> {
+        let may_block = match job {
+            Job::Apply(..) => self.on_thread || applier.may_block(),
+            Job::Read(..) => applier.may_block(),
+            _ => true,
+        };
+        if may_block {
+            return None;
+        }
+        // Application code may run on this worker only if the runtime keeps another one free, or if it may use no pool.
+        watchdog.reserve().or_else(|| self.inline.then(Reservation::uncounted))
     }
 
     /// The next job, or `None` once the queue is closed and empty. The scrub and a finished flush go first, so that a busy
@@ -191,6 +199,7 @@ impl Worker {
         answers: Answers,
         events: Emitted,
     ) -> Result<(), StopReason> {
+        debug_assert!(!self.is_damaged, "a corrupt state answers no caller");
         let applied = applier.applied().index;
         if let Some(dropped) = applier.state.drops.take() {
             if let Some(report) = self.findings.dropped(dropped, applied, None) {
@@ -241,21 +250,6 @@ impl Worker {
         }
     }
 
-    async fn scrub(&mut self, mut applier: Box<AnyApplier>) -> Result<Box<AnyApplier>, StopReason> {
-        let checked = guarded(|| self.policy.contain(applier.check_damage()))?;
-        let mut has_ended = None;
-        if self.unless_damaged(checked).is_some()
-            && self.scrub.as_ref().is_some_and(|scrub| scrub.is_in_pass())
-        {
-            (applier, has_ended) =
-                self.run_blocking(applier, &mut Vec::new(), |applier| applier.scrub(STEP_BYTES)).await?;
-        }
-        if let Some(scrub) = &mut self.scrub {
-            scrub.schedule(has_ended == Some(true));
-        }
-        Ok(applier)
-    }
-
     /// The engine of an available node may not take a turn for the new index. Otherwise it publishes the index itself,
     /// together with the availability that follows from it.
     fn publish_applied(&self, index: Index) {
@@ -265,190 +259,6 @@ impl Worker {
                     && std::mem::replace(&mut status.applied, index) != index
             });
         }
-    }
-
-    /// Runs any job other than an apply or a read that stays on this task.
-    async fn run_slow(
-        &mut self,
-        mut applier: Box<AnyApplier>,
-        job: Job,
-    ) -> Result<Box<AnyApplier>, StopReason> {
-        let inbox = self.inbox.clone();
-        let no_replies = &mut Vec::new();
-        Ok(match job {
-            Job::Apply(..) => applier,
-            Job::Scrub => self.scrub(applier).await?,
-            Job::BackUpContradicted(lineage) => {
-                let snapshots = self.snapshots.clone();
-                let back_up =
-                    move |applier: &mut AnyApplier| back_up_contradicted(applier, &lineage, &snapshots);
-                let (applier, event) = self.run_blocking(applier, no_replies, back_up).await?;
-                if let Some(event) = event.flatten() {
-                    inbox.complete(diverged::report(event));
-                }
-                applier
-            }
-            Job::BackUpOverruled(lineage) => {
-                let snapshots = self.snapshots.clone();
-                let back_up =
-                    move |applier: &mut AnyApplier| back_up_overruled(applier, &lineage, &snapshots);
-                let (applier, reports) = self.run_blocking(applier, no_replies, back_up).await?;
-                for report in reports.into_iter().flatten() {
-                    inbox.complete(report);
-                }
-                applier
-            }
-            Job::DropEvents => {
-                self.feed.restart(applier.applied().index);
-                applier
-            }
-            #[cfg(feature = "typed")]
-            Job::StampedTerm(reply) => {
-                let _ = reply.send(applier.stamped_term());
-                applier
-            }
-            Job::NoteDataRead => {
-                applier.state.drops.has_read_data = true;
-                applier
-            }
-            Job::TryMigration => {
-                let (applier, tried) =
-                    self.run_blocking(applier, no_replies, AnyApplier::try_migration).await?;
-                if let Some(result) = tried {
-                    if result.is_ok() {
-                        log!(info, self.origin, "the trial of this program's migration has passed");
-                    }
-                    inbox.complete(self.findings.tried(result));
-                }
-                applier
-            }
-            Job::RewriteSessions => {
-                applier.rewrite_sessions();
-                applier
-            }
-            Job::Read(read, _) => {
-                let reads = self.take_read_batch(read);
-                let work = |applier: &mut AnyApplier| {
-                    for read in reads {
-                        read(Ok((applier.machine(), applier.query_context())));
-                    }
-                    applier.check_damage()
-                };
-                self.run_blocking(applier, no_replies, work).await?.0
-            }
-            Job::Sync => {
-                let (applier, flushing) =
-                    self.run_blocking(applier, no_replies, AnyApplier::start_flush).await?;
-                match flushing {
-                    Some(flushing) if flushing.flush.is_done() => inbox.complete(flushing.wait()?),
-                    Some(flushing) => {
-                        let (sender, flushed) = oneshot::channel();
-                        self.flushed = Some(flushed);
-                        self.spawn_writer(move || flushing.wait().map(|report| drop(sender.send(report))));
-                    }
-                    None => {}
-                }
-                applier
-            }
-            Job::Flushed(report) => {
-                // An idle node has no other commit in which the state machine could free what it has flushed.
-                let (applier, committed) = self.run_blocking(applier, no_replies, AnyApplier::commit).await?;
-                if committed.is_some() {
-                    inbox.complete(*report);
-                }
-                applier
-            }
-            Job::Digest => {
-                let (applier, digest) = self.run_blocking(applier, no_replies, AnyApplier::digest).await?;
-                if let Some(digest) = digest {
-                    inbox.complete(digest);
-                }
-                applier
-            }
-            Job::TakeSnapshot => {
-                let (applier, view) = self.run_blocking(applier, no_replies, AnyApplier::view).await?;
-                let Some(view) = view else { return Ok(applier) };
-                let snapshots = self.snapshots.clone();
-                if snapshots.is_ready(&view) {
-                    inbox.complete(snapshots.write(view)?);
-                } else {
-                    let pace: Pace = if self.inline { |store_part| store_part() } else { at_half_speed };
-                    self.spawn_writer(move || {
-                        snapshots.write_paced(view, pace).map(|taken| inbox.complete(taken))
-                    });
-                }
-                applier
-            }
-            Job::Backup(lineage, history, job) => {
-                // A view changes nothing, so its failure fails only the backup.
-                let (applier, view) = self
-                    .run_blocking(applier, no_replies, move |applier| {
-                        Ok(guarded(|| applier.view_with(history)))
-                    })
-                    .await?;
-                self.spawn_writer(move || {
-                    if let Some(view) = view {
-                        job(lineage, view);
-                    }
-                    Ok(())
-                });
-                applier
-            }
-            Job::Restore(snapshot) => self.restore(applier, snapshot).await?,
-        })
-    }
-
-    /// Replaces the state with a snapshot, once the storage's thread has opened it.
-    async fn restore(
-        &mut self,
-        applier: Box<AnyApplier>,
-        snapshot: oneshot::Receiver<Result<SnapshotReader, ApplyError>>,
-    ) -> Result<Box<AnyApplier>, StopReason> {
-        // A flush that ended later would overwrite the snapshot's state with an older one.
-        if let Some(flushed) = self.flushed.take() {
-            match self.wait_and_expire(flushed, &mut Vec::new()).await {
-                Ok(report) if !self.is_damaged => self.inbox.complete(report),
-                _ => {}
-            }
-        }
-        // A storage that has failed stops the node itself.
-        let Ok(snapshot) = self.wait_and_expire(snapshot, &mut Vec::new()).await else {
-            self.jobs.close();
-            self.backlog.clear();
-            return Ok(applier);
-        };
-        if !self.simulated_load_time.is_zero() {
-            let loaded = Box::pin(tokio::time::sleep(self.simulated_load_time));
-            self.wait_and_expire(loaded, &mut Vec::new()).await;
-        }
-        let findings = Arc::clone(&self.findings);
-        let snapshots = self.snapshots.clone();
-        let restore = move |applier: &mut AnyApplier| findings.restore(applier, snapshot?, &snapshots);
-        let (applier, restored) = self.run_blocking(applier, &mut Vec::new(), restore).await?;
-        let Some(dropped_fields) = restored else { return Ok(applier) };
-        if let Some(report) = dropped_fields {
-            self.inbox.complete(report);
-        }
-        let applied = applier.applied().index;
-        self.feed.restart(applied);
-        self.inbox.complete(Input::Applied(applied).into());
-        Ok(applier)
-    }
-
-    /// A read and those queued directly behind it, which can share a trip to the blocking pool.
-    fn take_read_batch(&mut self, first: ReadJob) -> Vec<ReadJob> {
-        self.fill_backlog();
-        let count = self
-            .backlog
-            .iter()
-            .take(READ_BATCH_MAX - 1)
-            .take_while(|job| matches!(job, Job::Read(..)))
-            .count();
-        let rest = self.backlog.drain(..count).filter_map(|job| match job {
-            Job::Read(read, _) => Some(read),
-            _ => None,
-        });
-        std::iter::once(first).chain(rest).collect()
     }
 
     /// Runs `write` beside the applies. Its failure stops or quarantines the node.
@@ -514,13 +324,19 @@ impl Worker {
     }
 }
 
-/// Leaves the disk to the log for as long as the snapshot has just used it.
-#[expect(clippy::disallowed_methods, reason = "it runs on the blocking pool, and times a real disk")]
-fn at_half_speed(store_part: &mut dyn FnMut() -> Result<(), StorageError>) -> Result<(), StorageError> {
-    let start = std::time::Instant::now();
-    store_part()?;
-    std::thread::sleep(start.elapsed().min(PAUSE_MAX));
-    Ok(())
+/// The work of applying a batch. It takes the callers' slots, and collects the events that the state machine emits.
+fn applying(
+    batch: Vec<Committed>,
+    replies: &mut Replies,
+    span: Span,
+) -> impl FnOnce(&mut AnyApplier) -> Result<(Answers, Emitted), ApplyError> + Send + use<> {
+    let commands = || batch.iter().filter(|entry| matches!(entry.payload, EntryPayload::Command(_))).count();
+    debug_assert!(
+        replies.is_empty() || replies.len() == commands(),
+        "each command has a place for its caller"
+    );
+    let slots = Vec::from_iter(replies.iter_mut().map(|reply| reply.as_mut()?.slot.take()));
+    move |applier: &mut AnyApplier| span.in_scope(|| buffer::collect(|| applier.apply(batch, slots)))
 }
 
 fn expire(quota: &Quota, replies: &mut [Option<super::Reply>], now: Time) {
@@ -530,7 +346,7 @@ fn expire(quota: &Quota, replies: &mut [Option<super::Reply>], now: Time) {
 }
 
 fn answer(replies: Replies, Answers { answers, panic }: Answers) -> Result<(), StopReason> {
-    debug_assert_eq!(replies.len(), answers.len());
+    debug_assert_eq!(replies.len(), answers.len(), "each caller gets the answer at its own position");
     let mut failure = panic.map(StopReason::StateMachine);
     for (reply, answer) in replies.into_iter().zip(answers) {
         // A response whose caller has left is dropped here, one at a time, because a double panic would abort the process.
@@ -544,8 +360,3 @@ fn answer(replies: Replies, Answers { answers, panic }: Answers) -> Result<(), S
     }
     failure.map_or(Ok(()), Err)
 }
-
-/// The most reads that share one trip to the blocking pool.
-const READ_BATCH_MAX: usize = 64;
-/// The longest pause between two parts of a snapshot.
-const PAUSE_MAX: Duration = Duration::from_millis(250);

@@ -27,6 +27,13 @@ struct Watched {
 /// A worker's share of [`RESERVED`], given back on drop.
 pub(super) struct Reservation(Option<&'static AtomicUsize>);
 
+impl Reservation {
+    /// For a worker that is used whether or not another is free.
+    pub(super) fn uncounted() -> Self {
+        Self(None)
+    }
+}
+
 impl Drop for Reservation {
     fn drop(&mut self) {
         if let Some(reserved) = self.0 {
@@ -35,8 +42,8 @@ impl Drop for Reservation {
     }
 }
 
-/// The workers that run application code, in all runtimes: Tokio identifies a runtime only from version 1.49. The count
-/// protects no other memory.
+/// The workers that run application code, in all runtimes. One count is enough: it is at least each runtime's own, and the
+/// work of another runtime only sends a batch to the blocking pool. The count protects no other memory.
 static RESERVED: AtomicUsize = AtomicUsize::new(0);
 
 impl Watchdog {
@@ -59,7 +66,7 @@ impl Watchdog {
     /// one worker has none to spare, and is not protected.
     pub(super) fn reserve(&self) -> Option<Reservation> {
         let Some(watched) = self.0.as_ref().filter(|watched| watched.workers > 1) else {
-            return Some(Reservation(None));
+            return Some(Reservation::uncounted());
         };
         let add = |others: usize| Some(others + 1).filter(|count| *count < watched.workers);
         for _ in 0..RESERVE_ATTEMPTS {
