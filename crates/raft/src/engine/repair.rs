@@ -276,6 +276,7 @@ impl Engine {
 
     /// Continues as a new process would, with the same state machine in quarantine. Pending outputs are dropped.
     fn restart(&mut self, recovered: Recovered) {
+        debug_assert!(self.parts.repairs.is_quarantined(), "a state is out of use while its log is replaced");
         let state = &mut self.state;
         let leader = state.leader();
         if state.set_leader(None) {
@@ -302,6 +303,7 @@ impl Engine {
         work.deadline = state.now + state.config.election_timeout_min;
         work.disputed_until.take_if(|until| *until <= state.now);
         if let Some(suspension) = &mut work.suspension {
+            debug_assert!(work.quarantine.is_active(), "a state is not rebuilt before its log");
             if let Err(reason) = suspension.ask(state) {
                 let cause = work.log_damage.as_deref().unwrap_or_default();
                 state.stop(Misconfiguration::Unrepairable { damage: format!("{reason}; here, {cause}") });

@@ -222,6 +222,11 @@ impl Verification {
         is_complete: bool,
         interval: Duration,
     ) -> bool {
+        debug_assert!(
+            state.is_leader() && round.term == state.term(),
+            "a round ends in the term of its leader"
+        );
+        debug_assert!(round.took.is_some(), "a round waits for the leader's own answer");
         let index = round.index;
         let mut outliers = round.outliers(state.node());
         self.verified = round.digests().map(|(node, _)| (node, index)).collect();
@@ -291,6 +296,8 @@ impl Verification {
 
     /// Tells the nodes that a quorum contradicts. Returns whether a quorum agrees.
     fn judge(&mut self, state: &mut State, repairs: &Repairs, round: &Round, is_complete: bool) -> bool {
+        debug_assert!(state.config.quarantine, "without quarantine, a round only reports");
+        debug_assert!(!self.is_paused, "a quarantined leader contradicts no replica");
         let agreed = round.agreed(state);
         let own = round.digest_of(state.node());
         for node in agreed.into_iter().flat_map(|agreed| round.differing_from(agreed)) {
@@ -385,6 +392,10 @@ impl Verification {
     pub(super) fn request_digest_if_due(&mut self, state: &mut State, applying: &Applying) {
         let dispatched = applying.dispatched();
         let Some(target) = self.target.take_if(|target| *target <= dispatched) else { return };
+        debug_assert!(
+            self.has_digest && !self.is_paused,
+            "only a sound state with a digest holds entries back"
+        );
         if target == dispatched && applying.is_restored() {
             self.startup.digest_begun();
             state.outbox.push(EngineOutput::Digest);

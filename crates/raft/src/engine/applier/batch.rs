@@ -73,6 +73,7 @@ impl<S: StateMachine> Machine<S> {
             state.checkpoint.applied = id;
         }
         self.run(state, &mut pending)?;
+        debug_assert!(decoded.next().is_none(), "each decoded command belongs to an entry of the batch");
         state.end_batch(self, earlier_instance)?;
         Ok(pending.answers)
     }
@@ -81,6 +82,11 @@ impl<S: StateMachine> Machine<S> {
     fn run(&mut self, state: &mut ApplyState, pending: &mut Pending<S>) -> Result<(), ApplyError> {
         let commands = std::mem::take(&mut pending.commands);
         let count = commands.len();
+        debug_assert_eq!(pending.contexts.len(), count, "each command has its context");
+        debug_assert!(
+            pending.once.iter().all(|(position, _)| *position < count),
+            "a session waits only for the response of a collected command"
+        );
         if count == 0 {
             return Ok(());
         }

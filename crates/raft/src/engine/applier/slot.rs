@@ -72,6 +72,7 @@ impl Slot {
                 answers.push(answer);
             }
         }
+        debug_assert!(slots.next().is_none(), "each slot has a result");
         Answers { answers, panic }
     }
 

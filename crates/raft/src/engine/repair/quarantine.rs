@@ -71,7 +71,9 @@ impl Quarantine {
     }
 
     pub(super) fn end_if_rebuilt(&mut self, state: &mut State, applying: &Applying) {
+        debug_assert!(self.is_active, "a quarantine ends once");
         if applying.is_restored() && applying.applied() >= self.floor {
+            debug_assert!(self.rebuild_from.is_none(), "only a leader's snapshot ends a quarantine");
             self.rebuilt = state.now;
             self.is_active = false;
             record_quarantine(state, false);
@@ -88,6 +90,7 @@ impl Quarantine {
 
     /// Tells all peers, and thereby asks the leader for a snapshot. Stops the node if no voter can give one.
     pub(super) fn announce(&mut self, state: &mut State) {
+        debug_assert!(self.is_active, "a sound node asks for no rebuild");
         let from = match self.rebuild_from {
             None => RESTORING,
             Some(_) if state.now < self.next_rebuild => NOT_YET,

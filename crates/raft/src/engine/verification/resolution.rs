@@ -97,6 +97,7 @@ impl Resolution {
             return false;
         }
         for &node in &differing {
+            debug_assert!(self.backed_up.contains(&node), "a state is backed up before its rebuild");
             self.has_ordered_rebuild = true;
             state.send_control(node, Control::Dispute(Dispute::Rebuild(round.index)));
         }
