@@ -42,7 +42,7 @@ use crate::{Claim, Disk, Error, File, Open, StreamId};
 pub struct Salvage<D: Disk> {
     store: StoreId,
     files: BTreeMap<u32, (String, D::File)>,
-    streams: BTreeMap<StreamId, Remains>,
+    streams: BTreeMap<StreamId, SalvagedStream>,
     damage: Vec<Damage>,
     _claim: Claim,
 }
@@ -60,7 +60,7 @@ pub struct Damage {
 }
 
 #[derive(Debug, Default)]
-struct Remains {
+struct SalvagedStream {
     first: Option<u64>,
     next: Option<u64>,
     places: BTreeMap<u64, Place>,
@@ -125,7 +125,7 @@ impl<D: Disk> Salvage<D> {
 
     /// The indices that a stream had, as far as they are known, gaps included. `0..0` if none is known.
     pub fn range(&self, stream: StreamId) -> Range<u64> {
-        let Some(Remains { first, next: Some(next), places, .. }) = self.streams.get(&stream) else {
+        let Some(SalvagedStream { first, next: Some(next), places, .. }) = self.streams.get(&stream) else {
             return 0..0;
         };
         first.or(places.keys().next().copied()).unwrap_or(*next)..*next

@@ -91,7 +91,7 @@ impl Admin {
         // A change is sent once, so first find a server that answers.
         self.members().await?;
         let request = AdminRequest::Change((&change).into());
-        self.call::<MemberList>(&request, Effect::Once(LONG_CALL_MAX)).await.map(Members::from)
+        self.call::<MemberList>(&request, Effect::NonIdempotent(LONG_CALL_MAX)).await.map(Members::from)
     }
 
     /// Makes a voter the leader, and returns once it leads.
@@ -111,7 +111,7 @@ impl Admin {
     pub async fn commit_version(&self, version: u32) -> Result<(), ClientError> {
         // A trial may take long, so first find a server that answers.
         self.members().await?;
-        self.call(&AdminRequest::CommitVersion(version), Effect::Once(LONG_CALL_MAX)).await
+        self.call(&AdminRequest::CommitVersion(version), Effect::NonIdempotent(LONG_CALL_MAX)).await
     }
 
     /// Has one member take a snapshot and compact its log, as [`Node::snapshot`](crate::Node::snapshot) does.
@@ -242,10 +242,12 @@ impl Admin {
         self.members().await?;
         let request = Request::Admin(self.encode(&start)?);
         let started =
-            self.0.call(request, Effect::Once(LONG_CALL_MAX)).await.map_err(|error| match error {
-                ClientError::Indeterminate(cause) => ClientError::Unavailable(cause),
-                error => error,
-            })?;
+            self.0.call(request, Effect::NonIdempotent(LONG_CALL_MAX)).await.map_err(
+                |error| match error {
+                    ClientError::Indeterminate(cause) => ClientError::Unavailable(cause),
+                    error => error,
+                },
+            )?;
         let (download, term, index) =
             messages::decode(&started.bytes).map_err(|failure| self.error(failure))?;
         let mut bytes = 0;

@@ -54,7 +54,7 @@ struct Seen {
 
 /// Which server a client would prefer to the one that has answered.
 #[derive(Clone, Copy, PartialEq)]
-enum Better {
+enum Redirect {
     None,
     Leader(NodeId),
     /// The answer may be stale, because its server knows no leader.
@@ -113,7 +113,7 @@ pub(super) enum Effect {
     None,
     Idempotent,
     /// It cannot. It may take this long.
-    Once(Duration),
+    NonIdempotent(Duration),
 }
 
 impl Link {
@@ -232,7 +232,7 @@ impl Link {
         loop {
             let start = Instant::now();
             let limit = match (&*request, effect) {
-                (_, Effect::Once(limit)) => limit,
+                (_, Effect::NonIdempotent(limit)) => limit,
                 (Request::Poll { wait, .. }, _) => *wait + attempt_timeout,
                 // There is no other node to try.
                 _ if matches!(self.route, Route::Local(_)) => attempts.deadline - start,
@@ -243,7 +243,7 @@ impl Link {
                 Err(failure) => failure,
             };
             attempts.is_in_doubt |= failure.code == Code::InDoubt && effect != Effect::None;
-            let may_repeat = !(attempts.is_in_doubt && matches!(effect, Effect::Once(_)));
+            let may_repeat = !(attempts.is_in_doubt && matches!(effect, Effect::NonIdempotent(_)));
             if !(failure.code.is_transient() && may_repeat) {
                 return Err(failure);
             }
@@ -321,14 +321,14 @@ impl Link {
         silence.start = None;
         let result = reply.and_then(|reply| {
             self.was_served.store(true, Relaxed);
-            let better = match reply.leader {
-                Some(leader) if leader != choice.node() => Better::Leader(leader),
+            let redirect = match reply.leader {
+                Some(leader) if leader != choice.node() => Redirect::Leader(leader),
                 None if reply.result.is_ok() && matches!(request, Request::Query { .. }) => {
-                    Better::AnyWithLeader
+                    Redirect::AnyWithLeader
                 }
-                _ => Better::None,
+                _ => Redirect::None,
             };
-            self.follow(choice.node(), better);
+            self.follow(choice.node(), redirect);
             match reply.leader {
                 Some(leader) if is_poll => self.find_follower(servers, leader),
                 _ => {}
@@ -431,8 +431,8 @@ impl Link {
     }
 
     /// Learns the members from time to time, and moves to a better server once that has answered. Both run in the background.
-    fn follow(self: &Arc<Self>, server: NodeId, better: Better) {
-        let interval = if better == Better::None { MEMBERS_INTERVAL } else { LEADER_INTERVAL };
+    fn follow(self: &Arc<Self>, server: NodeId, redirect: Redirect) {
+        let interval = if redirect == Redirect::None { MEMBERS_INTERVAL } else { LEADER_INTERVAL };
         let mut seen = self.seen();
         if seen.refreshed.is_some_and(|at| at.elapsed() < interval) {
             return;
@@ -443,16 +443,16 @@ impl Link {
         tokio::spawn(async move {
             let Route::Remote(servers) = &link.route else { return };
             link.learn_members(servers, server).await;
-            let candidates = match better {
-                Better::None => Vec::new(),
-                Better::Leader(leader) => vec![leader],
-                Better::AnyWithLeader => servers.members(),
+            let candidates = match redirect {
+                Redirect::None => Vec::new(),
+                Redirect::Leader(leader) => vec![leader],
+                Redirect::AnyWithLeader => servers.members(),
             };
             let link = &link;
             let try_node = |node| async move {
                 let _ = servers.reach(node).await;
                 let leader = link.learn_members(servers, node).await;
-                if leader.is_some_and(|(leader, _)| leader == node || better == Better::AnyWithLeader) {
+                if leader.is_some_and(|(leader, _)| leader == node || redirect == Redirect::AnyWithLeader) {
                     servers.choose(node);
                 }
             };

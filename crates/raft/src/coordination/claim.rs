@@ -89,32 +89,32 @@ impl Claim {
     ) -> Result<(), LockError> {
         let _releasing = match race(&mut dropped, self.hold(answer)).await {
             Ok(releasing) => releasing,
-            Err(Remains::Nothing) => return Ok(()),
+            Err(Cleanup::None) => return Ok(()),
             // Releasing a lost lease before it is dropped would cut short the holder's time to stop.
-            Err(Remains::Claim) => dropped.await,
+            Err(Cleanup::Release) => dropped.await,
         };
         timeout(self.ttl, self.release()).await.unwrap_or(Err(ProposeError::TimedOut.into()))
     }
 
     /// Acquires the lock, answers the caller, and renews the lease until it is lost.
-    async fn hold(&self, answer: oneshot::Sender<Answer>) -> Remains {
+    async fn hold(&self, answer: oneshot::Sender<Answer>) -> Cleanup {
         let acquired = race(self.acquire(), self.access.cut_off()).await;
         let (token, sent) = match acquired.unwrap_or(Err(ProposeError::Stopped.into())) {
             Ok(Some(granted)) => granted,
             Ok(None) => {
                 let _ = answer.send(Ok(None));
-                return Remains::Nothing;
+                return Cleanup::None;
             }
             Err(error) => {
                 let _ = answer.send(Err(error));
-                return Remains::Claim;
+                return Cleanup::Release;
             }
         };
         let (extend, valid_until) = watch::channel(sent + self.validity());
         let _ = answer.send(Ok(Some(Grant { token, valid_until })));
         let _ = race(self.access.stopped(), self.renew(token, sent, &extend)).await;
         tracing::warn!(name = self.name, token, "the lease cannot be renewed and may be lost");
-        Remains::Claim
+        Cleanup::Release
     }
 
     /// Returns the token, and when the request that last extended the lease was sent.
@@ -238,10 +238,11 @@ impl Claim {
     }
 }
 
-/// What may remain in the table.
-enum Remains {
-    Claim,
-    Nothing,
+/// What the task must do before it ends.
+enum Cleanup {
+    /// The claim may still be in the table.
+    Release,
+    None,
 }
 
 fn is_retryable(error: &LockError) -> bool {

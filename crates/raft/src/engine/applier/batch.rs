@@ -4,7 +4,7 @@ use bytes::Bytes;
 use quorate_core::schema::Dropped;
 
 use super::machine::Machine;
-use super::replicated::{ApplyState, Once, Step};
+use super::replicated::{ApplyState, RequestId, Step};
 use super::{Answer, ApplyError};
 use crate::engine::io::Committed;
 use crate::types::entry::{EntryId, EntryPayload};
@@ -17,7 +17,7 @@ struct Pending<S: StateMachine> {
     commands: Vec<S::Command>,
     contexts: Vec<ApplyContext>,
     /// The commands that belong to sessions, by position.
-    once: Vec<(usize, Once)>,
+    requests: Vec<(usize, RequestId)>,
     answers: Vec<Answer<S::Response>>,
 }
 
@@ -35,7 +35,7 @@ impl<S: StateMachine> Machine<S> {
         let mut pending = Pending::<S> {
             commands: Vec::with_capacity(batch.len()),
             contexts: Vec::with_capacity(batch.len()),
-            once: Vec::new(),
+            requests: Vec::new(),
             answers: Vec::with_capacity(batch.len()),
         };
         for Committed { id, payload, .. } in batch {
@@ -45,9 +45,9 @@ impl<S: StateMachine> Machine<S> {
                     // Before any other answer, the collected commands run. The answers then stay in order, and a repeated
                     // command finds its first response.
                     match state.step(id, bytes)? {
-                        Step::Apply { payload, start, once } => {
-                            if let Some(once) = once {
-                                pending.once.push((pending.commands.len(), once));
+                        Step::Apply { payload, start, request } => {
+                            if let Some(request) = request {
+                                pending.requests.push((pending.commands.len(), request));
                             }
                             pending.collect(state, id, &payload, start, command)?;
                         }
@@ -84,7 +84,7 @@ impl<S: StateMachine> Machine<S> {
         let count = commands.len();
         debug_assert_eq!(pending.contexts.len(), count, "each command has its context");
         debug_assert!(
-            pending.once.iter().all(|(position, _)| *position < count),
+            pending.requests.iter().all(|(position, _)| *position < count),
             "a session waits only for the response of a collected command"
         );
         if count == 0 {
@@ -108,7 +108,7 @@ impl<S: StateMachine> Machine<S> {
             Some(codec) => Some(codec.encode),
             None => None,
         };
-        for (position, Once { session, sequence }) in pending.once.drain(..) {
+        for (position, RequestId { session, sequence }) in pending.requests.drain(..) {
             let index = pending.contexts[position].index;
             let encoded = state.poison.guard((index, index), || encode?(&responses[position]).ok())?;
             ledger.record(session, sequence, encoded);

@@ -33,15 +33,15 @@ pub(crate) struct ApplyState {
 /// What an entry with a command payload asks of the state machine.
 pub(super) enum Step {
     /// Apply the command that `payload` has from `start` on.
-    Apply { payload: Bytes, start: usize, once: Option<Once> },
+    Apply { payload: Bytes, start: usize, request: Option<RequestId> },
     /// The session's command was applied before. Answer with its stored response.
     Repeat(SessionId),
     /// The entry concerns only the sessions or the time.
     Answer(Result<(), ProposeError>),
 }
 
-/// A command's place in a session.
-pub(super) struct Once {
+/// A command's session and its number there, by which a retry is recognized.
+pub(super) struct RequestId {
     pub(super) session: SessionId,
     pub(super) sequence: u64,
 }
@@ -87,24 +87,24 @@ impl ApplyState {
     /// Advances the clocks and the sessions by one entry with a command payload.
     pub(super) fn step(&mut self, id: EntryId, payload: Bytes) -> Result<Step, ApplyError> {
         if !is_stamped(&payload) || self.instance().is_none() {
-            return Ok(Step::Apply { payload, start: 0, once: None });
+            return Ok(Step::Apply { payload, start: 0, request: None });
         }
         let ledger = &mut self.checkpoint.ledger;
         if let Some((stamp, command)) = split_stamped(&payload) {
             ledger.advance(id.term, stamp);
             let start = payload.len() - command.len();
-            return Ok(Step::Apply { payload, start, once: None });
+            return Ok(Step::Apply { payload, start, request: None });
         }
         let (stamp, proposal) = Proposal::decode(payload).map_err(|error| ApplyError::at(id, error))?;
         ledger.advance(id.term, stamp);
         self.session_file.requests += 1;
         Ok(match proposal {
             Proposal::Command(payload) | Proposal::Stamped(payload) => {
-                Step::Apply { payload, start: 0, once: None }
+                Step::Apply { payload, start: 0, request: None }
             }
             Proposal::Once { session, sequence, command } => match ledger.admit(session, sequence) {
                 Ok(true) => {
-                    Step::Apply { payload: command, start: 0, once: Some(Once { session, sequence }) }
+                    Step::Apply { payload: command, start: 0, request: Some(RequestId { session, sequence }) }
                 }
                 Ok(false) => Step::Repeat(session),
                 Err(error) => Step::Answer(Err(error)),
