@@ -3,6 +3,7 @@
 
 #[cfg(test)]
 mod frozen;
+mod tag;
 mod transcoding;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -103,98 +104,46 @@ fn put_header(out: &mut BytesMut, header: &Header, kind: Kind) {
 
 fn put_control(out: &mut BytesMut, control: &Control) {
     match control {
-        Control::Hello(hello) => {
-            out.put_slice(&[
-                if hello.profile.is_some() { 11 } else { 1 },
-                hello.is_reply.into(),
-                hello.format,
-            ]);
-            out.put_u64_le(hello.version);
-            put_bytes(out, hello.address.as_bytes());
-            out.put_u8(hello.receiver_is_member.into());
-            put_list(out, &hello.bootstrap, |out, node| out.put_u64_le(node.get()));
-            put_optional(out, hello.awaits.map(NodeId::get));
-            out.put_slice(&[hello.joining.into(), hello.has_leader.into()]);
-            put_instances(out, &hello.predecessors);
-            if let Some(profile) = hello.profile {
-                out.put_u32_le(profile.application);
-                put_optional(out, profile.wall);
-            }
-        }
+        Control::Hello(hello) => put_hello(out, hello),
         Control::Query { boot, sequence } => {
-            out.put_u8(2);
+            out.put_u8(tag::QUERY);
             out.put_u64_le(boot.get());
             out.put_u64_le(*sequence);
         }
         Control::Report { boot, sequence, report } => {
-            out.put_u8(3);
+            out.put_u8(tag::REPORT);
             out.put_u64_le(boot.get());
             out.put_u64_le(*sequence);
-            report.configuration.encode(out);
-            put_list(out, &report.replicas, |out, (node, replica)| {
-                out.put_u64_le(node.get());
-                out.put_u128_le(replica.store.get());
-                put_optional(out, replica.lag);
-                out.put_u8(replica.caught_up.into());
-                if report.configuration.revision.is_some() {
-                    put_optional(out, replica.application.map(u64::from));
-                }
-            });
+            put_report(out, report);
         }
         Control::Configure(configuration) => {
-            out.put_u8(4);
+            out.put_u8(tag::CONFIGURE);
             configuration.encode(out);
         }
         Control::Transfer(target) => {
-            out.put_u8(5);
+            out.put_u8(tag::TRANSFER);
             out.put_u64_le(target.get());
         }
         Control::SnapshotWindow(bytes) => {
-            out.put_u8(20);
+            out.put_u8(tag::SNAPSHOT_WINDOW);
             out.put_u64_le(*bytes);
         }
         Control::Duplicate(node) => {
-            out.put_u8(21);
+            out.put_u8(tag::DUPLICATE);
             out.put_u64_le(node.get());
         }
-        Control::Comparison(message) => {
-            let (kind, index) = match *message {
-                Comparison::Request(index) => (29, index),
-                Comparison::Passed(index) => (30, index),
-                Comparison::Running(index) => (31, index),
-                Comparison::Agreed(index, _) => (32, index),
-                Comparison::Unmatched(index) => (34, index),
-            };
-            out.put_u8(kind);
-            out.put_u64_le(index);
-            if let Comparison::Agreed(_, (application, digest)) = *message {
-                out.put_u32_le(application);
-                out.put_u64_le(digest);
-            }
-        }
-        Control::Repair(repair) => {
-            let (kind, word) = match *repair {
-                Repair::Contradicted(index) => (22, index),
-                Repair::Quarantined(index) => (23, index),
-                Repair::Extend(index) => (24, index),
-                Repair::LogDamaged(boot) => (25, boot.get()),
-                Repair::Confirmed(boot) => (26, boot.get()),
-                Repair::MajorityLost(boot) => (27, boot.get()),
-                Repair::Disputed => (28, 0),
-            };
-            out.put_u8(kind);
-            out.put_u64_le(word);
-        }
+        Control::Comparison(message) => put_comparison(out, *message),
+        Control::Repair(repair) => put_repair(out, *repair),
         Control::StopCheck(number, step) => put_stop_check(out, *number, *step),
         Control::Dispute(message) => put_dispute(out, *message),
         Control::Vocabulary { boot, is_reply, bytes } => {
-            out.put_u8(40);
+            out.put_u8(tag::VOCABULARY);
             out.put_u64_le(boot.get());
             out.put_u8((*is_reply).into());
             put_bytes(out, bytes);
         }
         Control::PartlyForwarded { boot, sequence, first, unfit } => {
-            out.put_u8(41);
+            out.put_u8(tag::PARTLY_FORWARDED);
             out.put_u64_le(boot.get());
             out.put_u64_le(*sequence);
             put_optional(out, *first);
@@ -205,22 +154,22 @@ fn put_control(out: &mut BytesMut, control: &Control) {
             });
         }
         Control::Transcoding(message) => {
-            out.put_u8(42);
+            out.put_u8(tag::TRANSCODING);
             transcoding::put(out, message);
         }
-        Control::Drain => out.put_u8(6),
-        Control::Drained => out.put_u8(7),
-        Control::Wake => out.put_u8(10),
+        Control::Drain => out.put_u8(tag::DRAIN),
+        Control::Drained => out.put_u8(tag::DRAINED),
+        Control::Wake => out.put_u8(tag::WAKE),
         Control::TimeoutNow(last) => {
-            out.put_u8(8);
+            out.put_u8(tag::TIMEOUT_NOW);
             out.put_u64_le(*last);
         }
         Control::Verify(index) => {
-            out.put_u8(12);
+            out.put_u8(tag::VERIFY);
             out.put_u64_le(*index);
         }
         Control::Digest(index, digest) => {
-            out.put_u8(13);
+            out.put_u8(tag::DIGEST);
             out.put_u64_le(*index);
             out.put_u8(digest.is_some().into());
             if let Some((application, digest)) = digest {
@@ -229,21 +178,80 @@ fn put_control(out: &mut BytesMut, control: &Control) {
             }
         }
         Control::Diverged(index, node) => {
-            out.put_u8(14);
+            out.put_u8(tag::DIVERGED);
             out.put_u64_le(*index);
             out.put_u64_le(node.get());
         }
         Control::LeaseRead { boot, sequence } => {
-            out.put_u8(9);
+            out.put_u8(tag::LEASE_READ);
             out.put_u64_le(boot.get());
             out.put_u64_le(*sequence);
         }
     }
 }
 
+fn put_hello(out: &mut BytesMut, hello: &Hello) {
+    out.put_u8(if hello.profile.is_some() { tag::HELLO_WITH_PROFILE } else { tag::HELLO });
+    out.put_slice(&[hello.is_reply.into(), hello.format]);
+    out.put_u64_le(hello.version);
+    put_bytes(out, hello.address.as_bytes());
+    out.put_u8(hello.receiver_is_member.into());
+    put_list(out, &hello.bootstrap, |out, node| out.put_u64_le(node.get()));
+    put_optional(out, hello.awaits.map(NodeId::get));
+    out.put_slice(&[hello.joining.into(), hello.has_leader.into()]);
+    put_instances(out, &hello.predecessors);
+    if let Some(profile) = hello.profile {
+        out.put_u32_le(profile.application);
+        put_optional(out, profile.wall);
+    }
+}
+
+fn put_report(out: &mut BytesMut, report: &Report) {
+    report.configuration.encode(out);
+    put_list(out, &report.replicas, |out, (node, replica)| {
+        out.put_u64_le(node.get());
+        out.put_u128_le(replica.store.get());
+        put_optional(out, replica.lag);
+        out.put_u8(replica.caught_up.into());
+        if report.configuration.revision.is_some() {
+            put_optional(out, replica.application.map(u64::from));
+        }
+    });
+}
+
+fn put_comparison(out: &mut BytesMut, message: Comparison) {
+    let (kind, index) = match message {
+        Comparison::Request(index) => (tag::COMPARISON_REQUEST, index),
+        Comparison::Passed(index) => (tag::COMPARISON_PASSED, index),
+        Comparison::Running(index) => (tag::COMPARISON_RUNNING, index),
+        Comparison::Agreed(index, _) => (tag::COMPARISON_AGREED, index),
+        Comparison::Unmatched(index) => (tag::COMPARISON_UNMATCHED, index),
+    };
+    out.put_u8(kind);
+    out.put_u64_le(index);
+    if let Comparison::Agreed(_, (application, digest)) = message {
+        out.put_u32_le(application);
+        out.put_u64_le(digest);
+    }
+}
+
+fn put_repair(out: &mut BytesMut, repair: Repair) {
+    let (kind, word) = match repair {
+        Repair::Contradicted(index) => (tag::CONTRADICTED, index),
+        Repair::Quarantined(index) => (tag::QUARANTINED, index),
+        Repair::Extend(index) => (tag::EXTEND, index),
+        Repair::LogDamaged(boot) => (tag::LOG_DAMAGED, boot.get()),
+        Repair::Confirmed(boot) => (tag::CONFIRMED, boot.get()),
+        Repair::MajorityLost(boot) => (tag::MAJORITY_LOST, boot.get()),
+        Repair::Disputed => (tag::DISPUTED, 0),
+    };
+    out.put_u8(kind);
+    out.put_u64_le(word);
+}
+
 fn decode_control(reader: &mut Reader) -> Result<Control, WireError> {
     Ok(match reader.u8()? {
-        kind @ (1 | 11) => Control::Hello(Hello {
+        kind @ (tag::HELLO | tag::HELLO_WITH_PROFILE) => Control::Hello(Hello {
             is_reply: reader.flag("reply flag")?,
             format: reader.u8()?,
             version: reader.u64()?,
@@ -255,12 +263,12 @@ fn decode_control(reader: &mut Reader) -> Result<Control, WireError> {
             has_leader: reader.flag("leader flag")?,
             predecessors: reader.instances()?,
             profile: match kind {
-                1 => None,
+                tag::HELLO => None,
                 _ => Some(Profile { application: reader.u32()?, wall: reader.optional_u64("wall clock")? }),
             },
         }),
-        2 => Control::Query { boot: BootId::new(reader.u64()?), sequence: reader.u64()? },
-        3 => {
+        tag::QUERY => Control::Query { boot: BootId::new(reader.u64()?), sequence: reader.u64()? },
+        tag::REPORT => {
             let boot = BootId::new(reader.u64()?);
             let sequence = reader.u64()?;
             let configuration = Configuration::decode(reader)?;
@@ -277,44 +285,48 @@ fn decode_control(reader: &mut Reader) -> Result<Control, WireError> {
             })?;
             Control::Report { boot, sequence, report: Report { configuration, replicas } }
         }
-        4 => Control::Configure(Configuration::decode(reader)?),
-        5 => Control::Transfer(reader.node()?),
-        20 => Control::SnapshotWindow(reader.u64()?),
-        21 => Control::Duplicate(reader.node()?),
-        6 => Control::Drain,
-        7 => Control::Drained,
-        8 => Control::TimeoutNow(reader.u64()?),
-        9 => Control::LeaseRead { boot: BootId::new(reader.u64()?), sequence: reader.u64()? },
-        10 => Control::Wake,
-        12 => Control::Verify(reader.u64()?),
-        13 => Control::Digest(reader.u64()?, reader.optional(|reader| Ok((reader.u32()?, reader.u64()?)))?),
-        14 => Control::Diverged(reader.u64()?, reader.node()?),
-        22 => Control::Repair(Repair::Contradicted(reader.u64()?)),
-        23 => Control::Repair(Repair::Quarantined(reader.u64()?)),
-        24 => Control::Repair(Repair::Extend(reader.u64()?)),
-        25 => Control::Repair(Repair::LogDamaged(BootId::new(reader.u64()?))),
-        26 => Control::Repair(Repair::Confirmed(BootId::new(reader.u64()?))),
-        27 => Control::Repair(Repair::MajorityLost(BootId::new(reader.u64()?))),
-        28 => reader.u64().map(|_| Control::Repair(Repair::Disputed))?,
-        29 => Control::Comparison(Comparison::Request(reader.u64()?)),
-        30 => Control::Comparison(Comparison::Passed(reader.u64()?)),
-        31 => Control::Comparison(Comparison::Running(reader.u64()?)),
-        32 => Control::Comparison(Comparison::Agreed(reader.u64()?, (reader.u32()?, reader.u64()?))),
-        33 => Control::StopCheck(reader.u64()?, decode_stop_check(reader)?),
-        34 => Control::Comparison(Comparison::Unmatched(reader.u64()?)),
-        35 => Control::Dispute(decode_dispute(reader)?),
-        40 => Control::Vocabulary {
+        tag::CONFIGURE => Control::Configure(Configuration::decode(reader)?),
+        tag::TRANSFER => Control::Transfer(reader.node()?),
+        tag::SNAPSHOT_WINDOW => Control::SnapshotWindow(reader.u64()?),
+        tag::DUPLICATE => Control::Duplicate(reader.node()?),
+        tag::DRAIN => Control::Drain,
+        tag::DRAINED => Control::Drained,
+        tag::TIMEOUT_NOW => Control::TimeoutNow(reader.u64()?),
+        tag::LEASE_READ => Control::LeaseRead { boot: BootId::new(reader.u64()?), sequence: reader.u64()? },
+        tag::WAKE => Control::Wake,
+        tag::VERIFY => Control::Verify(reader.u64()?),
+        tag::DIGEST => {
+            Control::Digest(reader.u64()?, reader.optional(|reader| Ok((reader.u32()?, reader.u64()?)))?)
+        }
+        tag::DIVERGED => Control::Diverged(reader.u64()?, reader.node()?),
+        tag::CONTRADICTED => Control::Repair(Repair::Contradicted(reader.u64()?)),
+        tag::QUARANTINED => Control::Repair(Repair::Quarantined(reader.u64()?)),
+        tag::EXTEND => Control::Repair(Repair::Extend(reader.u64()?)),
+        tag::LOG_DAMAGED => Control::Repair(Repair::LogDamaged(BootId::new(reader.u64()?))),
+        tag::CONFIRMED => Control::Repair(Repair::Confirmed(BootId::new(reader.u64()?))),
+        tag::MAJORITY_LOST => Control::Repair(Repair::MajorityLost(BootId::new(reader.u64()?))),
+        tag::DISPUTED => reader.u64().map(|_| Control::Repair(Repair::Disputed))?,
+        tag::COMPARISON_REQUEST => Control::Comparison(Comparison::Request(reader.u64()?)),
+        tag::COMPARISON_PASSED => Control::Comparison(Comparison::Passed(reader.u64()?)),
+        tag::COMPARISON_RUNNING => Control::Comparison(Comparison::Running(reader.u64()?)),
+        tag::COMPARISON_AGREED => {
+            Control::Comparison(Comparison::Agreed(reader.u64()?, (reader.u32()?, reader.u64()?)))
+        }
+        tag::STOP_CHECK => Control::StopCheck(reader.u64()?, decode_stop_check(reader)?),
+        tag::COMPARISON_UNMATCHED => Control::Comparison(Comparison::Unmatched(reader.u64()?)),
+        tag::DISPUTE => Control::Dispute(decode_dispute(reader)?),
+        tag::VOCABULARY => Control::Vocabulary {
             boot: BootId::new(reader.u64()?),
             is_reply: reader.flag("reply flag")?,
             bytes: reader.counted_bytes()?,
         },
-        41 => Control::PartlyForwarded {
+        tag::PARTLY_FORWARDED => Control::PartlyForwarded {
             boot: BootId::new(reader.u64()?),
             sequence: reader.u64()?,
             first: reader.optional_u64("first index")?,
             unfit: reader.list(|reader| Ok((reader.u32()?, decode_unfit(reader)?)))?,
         },
-        42 => Control::Transcoding(transcoding::decode(reader)?),
+        tag::TRANSCODING => Control::Transcoding(transcoding::decode(reader)?),
         _ => return Err(WireError::Field("kind")),
     })
 }
@@ -325,7 +337,7 @@ fn decode_unfit(reader: &mut Reader) -> Result<Unfit, WireError> {
 }
 
 fn put_stop_check(out: &mut BytesMut, number: u64, step: StopCheck) {
-    out.put_u8(33);
+    out.put_u8(tag::STOP_CHECK);
     out.put_u64_le(number);
     match step {
         StopCheck::Request { reserves } => out.put_slice(&[0, reserves.into()]),
@@ -372,7 +384,7 @@ fn put_dispute(out: &mut BytesMut, message: Dispute) {
         Dispute::Rebuild(index) => (4, index),
         Dispute::Resolved => (5, 0),
     };
-    out.put_slice(&[35, step]);
+    out.put_slice(&[tag::DISPUTE, step]);
     out.put_u64_le(word);
 }
 
