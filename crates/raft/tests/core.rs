@@ -1,19 +1,22 @@
-//! The core driven by hand: no runtime, no storage, no network; every write is durable at once.
+//! `Engine` and `legacy::Raft` driven by hand: no runtime, no storage, no network; every write is durable at once.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{BootId, Core, NodeId, StoreId, Time};
+use quorate_raft::engine::{EngineInput, EngineOutput, Envelope};
 use quorate_raft::{
-    Config, EntryPayload, Input, Message, Output, ProposalId, ProposeError, Raft, ReadId, Recovered, RoleKind,
+    Config, EntryPayload, Input, Output, ProposalId, ProposeError, ReadId, Recovered, RoleKind,
 };
+
+use crate::scripts::any_core::{AnyCore, Kind, on_both};
 
 /// Nodes whose messages are delivered in order, at once, unless the link is cut.
 struct Nodes {
-    rafts: BTreeMap<NodeId, Raft>,
+    rafts: BTreeMap<NodeId, AnyCore>,
     now: Time,
-    wires: VecDeque<(NodeId, NodeId, Message)>,
+    wires: VecDeque<(NodeId, NodeId, Envelope)>,
     cut: Vec<NodeId>,
     applied: BTreeMap<NodeId, Vec<Bytes>>,
     answers: Vec<(NodeId, ProposalId, Result<(), ProposeError>)>,
@@ -22,13 +25,11 @@ struct Nodes {
 }
 
 impl Nodes {
-    fn new(count: u64) -> Self {
+    fn new(kind: Kind, count: u64) -> Self {
         let rafts = (1..=count).map(|node| {
             let config = Config::new(node).bootstrap(1..=count);
             let recovered = Recovered { store: StoreId::new(node.into()), ..Recovered::default() };
-            let raft =
-                Raft::new(config, recovered, BootId::new(node), node, Time::ZERO).expect("the defaults work");
-            (NodeId::new(node), raft)
+            (NodeId::new(node), AnyCore::new(kind, config, recovered, BootId::new(node), Time::ZERO))
         });
         Self {
             rafts: rafts.collect(),
@@ -42,13 +43,13 @@ impl Nodes {
         }
     }
 
-    fn raft(&mut self, node: NodeId) -> &mut Raft {
+    fn raft(&mut self, node: NodeId) -> &mut AnyCore {
         self.rafts.get_mut(&node).expect("a node")
     }
 
     fn handle(&mut self, node: NodeId, input: Input) {
         let now = self.now;
-        self.raft(node).handle(now, input);
+        self.raft(node).handle(now, input.into());
         self.settle();
     }
 
@@ -61,20 +62,27 @@ impl Nodes {
                     self.carry_out(node, output);
                 }
             }
-            let Some((from, to, message)) = self.wires.pop_front() else { break };
+            let Some((from, to, envelope)) = self.wires.pop_front() else { break };
             if !self.cut.contains(&from) && !self.cut.contains(&to) {
                 self.sent += 1;
-                self.rafts.get_mut(&to).expect("a node").handle(self.now, Input::Message { from, message });
+                self.rafts
+                    .get_mut(&to)
+                    .expect("a node")
+                    .handle(self.now, EngineInput::Received { from, envelope });
             }
         }
     }
 
-    fn carry_out(&mut self, node: NodeId, output: Output) {
+    fn carry_out(&mut self, node: NodeId, output: EngineOutput) {
         let now = self.now;
         let raft = self.rafts.get_mut(&node).expect("a node");
+        let output = match output {
+            EngineOutput::Raft(output) => output,
+            EngineOutput::Send { to, envelope } => return self.wires.push_back((node, to, envelope)),
+            other => panic!("not expected here: {other:?}"),
+        };
         match output {
-            Output::Send { to, message } => self.wires.push_back((node, to, message)),
-            Output::Persist(write) => raft.handle(now, Input::Persisted(write.id)),
+            Output::Persist(write) => raft.handle(now, Input::Persisted(write.id).into()),
             Output::Apply(batch) => {
                 let last = batch.last().expect("a batch is not empty").id.index;
                 for committed in batch {
@@ -85,7 +93,7 @@ impl Nodes {
                         self.answers.push((node, id, Ok(())));
                     }
                 }
-                raft.handle(now, Input::Applied(last));
+                raft.handle(now, Input::Applied(last).into());
             }
             Output::ProposalFailed { id, error } => self.answers.push((node, id, Err(error))),
             Output::ReadReady { id } => self.reads.push((node, id, true)),
@@ -111,8 +119,8 @@ impl Nodes {
     }
 
     fn leader(&self) -> NodeId {
-        let leads = |raft: &&Raft| raft.status().role == RoleKind::Leader;
-        let in_reach = |raft: &&Raft| !self.cut.contains(&raft.status().node);
+        let leads = |raft: &&AnyCore| raft.status().role == RoleKind::Leader;
+        let in_reach = |raft: &&AnyCore| !self.cut.contains(&raft.status().node);
         self.rafts.values().filter(in_reach).find(leads).expect("a leader").status().node
     }
 
@@ -124,80 +132,91 @@ impl Nodes {
 
 #[test]
 fn one_node_alone_commits() {
-    let mut nodes = Nodes::new(1);
-    nodes.run(Duration::from_secs(1));
-    let leader = nodes.leader();
-    nodes.propose(leader, 1);
-    assert_eq!(nodes.answers, [(leader, ProposalId(1), Ok(()))]);
-    nodes.handle(leader, Input::Read { id: ReadId(1) });
-    assert_eq!(nodes.reads, [(leader, ReadId(1), true)]);
+    on_both(|kind| {
+        let mut nodes = Nodes::new(kind, 1);
+        nodes.run(Duration::from_secs(1));
+        let leader = nodes.leader();
+        nodes.propose(leader, 1);
+        assert_eq!(nodes.answers, [(leader, ProposalId(1), Ok(()))]);
+        nodes.handle(leader, Input::Read { id: ReadId(1) });
+        assert_eq!(nodes.reads, [(leader, ReadId(1), true)]);
+    });
 }
 
 #[test]
 fn any_node_takes_proposals_and_reads() {
-    let mut nodes = Nodes::new(3);
-    nodes.run(Duration::from_secs(1));
-    for node in 1..=3 {
-        nodes.propose(NodeId::new(node), node);
-        nodes.handle(NodeId::new(node), Input::Read { id: ReadId(node) });
-    }
-    nodes.run(Duration::from_millis(200));
-    assert_eq!(nodes.answers.len(), 3);
-    assert!(nodes.answers.iter().all(|(_, _, answer)| answer.is_ok()), "{:?}", nodes.answers);
-    assert_eq!(nodes.reads.iter().filter(|read| read.2).count(), 3);
-    let logs: Vec<_> = nodes.applied.values().collect();
-    assert!(logs.len() == 3 && logs.iter().all(|log| log.len() == 3 && *log == logs[0]));
+    on_both(|kind| {
+        let mut nodes = Nodes::new(kind, 3);
+        nodes.run(Duration::from_secs(1));
+        for node in 1..=3 {
+            nodes.propose(NodeId::new(node), node);
+            nodes.handle(NodeId::new(node), Input::Read { id: ReadId(node) });
+        }
+        nodes.run(Duration::from_millis(200));
+        assert_eq!(nodes.answers.len(), 3);
+        assert!(nodes.answers.iter().all(|(_, _, answer)| answer.is_ok()), "{:?}", nodes.answers);
+        assert_eq!(nodes.reads.iter().filter(|read| read.2).count(), 3);
+        let logs: Vec<_> = nodes.applied.values().collect();
+        assert!(logs.len() == 3 && logs.iter().all(|log| log.len() == 3 && *log == logs[0]));
+    });
 }
 
 #[test]
 fn a_leader_that_is_cut_off_steps_down_and_another_takes_over() {
-    let mut nodes = Nodes::new(5);
-    nodes.run(Duration::from_secs(1));
-    let old = nodes.leader();
-    nodes.cut.push(old);
-    nodes.propose(old, 1);
-    nodes.run(Duration::from_secs(2));
-    assert_ne!(nodes.rafts[&old].status().role, RoleKind::Leader);
-    let new = nodes.leader();
-    nodes.propose(new, 2);
-    nodes.cut.clear();
-    nodes.run(Duration::from_secs(2));
-    assert!(nodes.answers.contains(&(new, ProposalId(2), Ok(()))));
-    // Another entry has replaced it in the log, so it can never be committed.
-    assert!(nodes.answers.contains(&(old, ProposalId(1), Err(ProposeError::LeaderChanged))));
-    let term = nodes.rafts[&new].status().term;
-    assert!(nodes.rafts.values().all(|raft| raft.status().term == term));
+    on_both(|kind| {
+        let mut nodes = Nodes::new(kind, 5);
+        nodes.run(Duration::from_secs(1));
+        let old = nodes.leader();
+        nodes.cut.push(old);
+        nodes.propose(old, 1);
+        nodes.run(Duration::from_secs(2));
+        assert_ne!(nodes.rafts[&old].status().role, RoleKind::Leader);
+        let new = nodes.leader();
+        nodes.propose(new, 2);
+        nodes.cut.clear();
+        nodes.run(Duration::from_secs(2));
+        assert!(nodes.answers.contains(&(new, ProposalId(2), Ok(()))));
+        // Another entry has replaced it in the log, so it can never be committed.
+        assert!(nodes.answers.contains(&(old, ProposalId(1), Err(ProposeError::LeaderChanged))));
+        let term = nodes.rafts[&new].status().term;
+        assert!(nodes.rafts.values().all(|raft| raft.status().term == term));
+    });
 }
 
 #[test]
 fn without_a_quorum_proposals_and_reads_end_in_time() {
-    let mut nodes = Nodes::new(3);
-    nodes.run(Duration::from_secs(1));
-    let leader = nodes.leader();
-    nodes.cut = nodes.rafts.keys().copied().filter(|node| *node != leader).collect();
-    nodes.propose(leader, 1);
-    nodes.handle(leader, Input::Read { id: ReadId(1) });
-    nodes.run(Duration::from_secs(7));
-    assert_eq!(nodes.answers, [(leader, ProposalId(1), Err(ProposeError::TimedOut))]);
-    assert_eq!(nodes.reads, [(leader, ReadId(1), false)]);
-    nodes.propose(leader, 2);
-    nodes.run(Duration::from_secs(7));
-    assert_eq!(nodes.answers[1], (leader, ProposalId(2), Err(ProposeError::NoLeader)));
+    on_both(|kind| {
+        let mut nodes = Nodes::new(kind, 3);
+        nodes.run(Duration::from_secs(1));
+        let leader = nodes.leader();
+        nodes.cut = nodes.rafts.keys().copied().filter(|node| *node != leader).collect();
+        nodes.propose(leader, 1);
+        nodes.handle(leader, Input::Read { id: ReadId(1) });
+        nodes.run(Duration::from_secs(7));
+        assert_eq!(nodes.answers, [(leader, ProposalId(1), Err(ProposeError::TimedOut))]);
+        assert_eq!(nodes.reads, [(leader, ReadId(1), false)]);
+        nodes.propose(leader, 2);
+        nodes.run(Duration::from_secs(7));
+        assert_eq!(nodes.answers[1], (leader, ProposalId(2), Err(ProposeError::NoLeader)));
+    });
 }
 
 #[test]
 fn proposals_at_one_wake_up_share_a_write_and_a_broadcast() {
-    let mut nodes = Nodes::new(3);
-    nodes.run(Duration::from_secs(1));
-    let leader = nodes.leader();
-    let now = nodes.now;
-    let raft = nodes.rafts.get_mut(&leader).unwrap();
-    for id in 0..64 {
-        let command = Bytes::from_static(b"x");
-        raft.handle(now, Input::Propose { id: ProposalId(id), command });
-    }
-    let outputs: Vec<Output> = std::iter::from_fn(|| raft.poll()).collect();
-    let writes = outputs.iter().filter(|output| matches!(output, Output::Persist(_))).count();
-    let sends = outputs.iter().filter(|output| matches!(output, Output::Send { .. })).count();
-    assert_eq!((writes, sends), (1, 2));
+    on_both(|kind| {
+        let mut nodes = Nodes::new(kind, 3);
+        nodes.run(Duration::from_secs(1));
+        let leader = nodes.leader();
+        let now = nodes.now;
+        let raft = nodes.rafts.get_mut(&leader).unwrap();
+        for id in 0..64 {
+            let command = Bytes::from_static(b"x");
+            raft.handle(now, Input::Propose { id: ProposalId(id), command }.into());
+        }
+        let outputs: Vec<EngineOutput> = std::iter::from_fn(|| raft.poll()).collect();
+        let writes =
+            outputs.iter().filter(|output| matches!(output, EngineOutput::Raft(Output::Persist(_)))).count();
+        let sends = outputs.iter().filter(|output| matches!(output, EngineOutput::Send { .. })).count();
+        assert_eq!((writes, sends), (1, 2));
+    });
 }

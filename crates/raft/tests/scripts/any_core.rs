@@ -1,4 +1,4 @@
-//! One interface to the crate's two sans-IO nodes, for the scripts and the model check.
+//! One interface to the crate's two sans-IO nodes, for the tests that drive one by hand.
 
 use quorate_core::{BootId, Core, Time};
 use quorate_raft::engine::{Engine, EngineInput, EngineOutput};
@@ -13,6 +13,14 @@ pub(crate) enum Kind {
     Engine,
     /// `legacy::Raft`, which speaks format 1.
     Legacy,
+}
+
+/// Runs a test on each kind of node. The output of a failed test ends with the kind.
+pub(crate) fn on_both(test: impl Fn(Kind)) {
+    for kind in [Kind::Engine, Kind::Legacy] {
+        println!("on {kind:?}");
+        test(kind);
+    }
 }
 
 #[derive(Clone)]
