@@ -2,6 +2,7 @@
 
 mod flushes;
 mod on_disk;
+mod retention;
 
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;

@@ -71,6 +71,7 @@ impl Engine {
                 parts.readiness.report_received(state, from, &sender.header, &report);
                 if boot == state.boot {
                     parts.verification.leader_reported();
+                    consensus.snapshots.compaction.leader_reported(state, &report);
                     let (admin, mut context) = parts.admin_with_context(&mut consensus.transfer);
                     admin.report_received(state, &mut context, from, sequence, &report);
                 }

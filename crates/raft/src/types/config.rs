@@ -210,6 +210,9 @@ pub struct Config {
     /// `None`, is one for each 2 KiB of `snapshot_after_bytes`, and at least 32,768.
     pub snapshot_after_entries: Option<u64>,
     /// The most entries before the snapshot that stay in the log, for lagging followers. Default 10,000.
+    ///
+    /// While a member lacks older entries, the nodes keep those too, up to an eighth of the state's size. A value below the default
+    /// turns that off, and so does setting `snapshot_keep_bytes`.
     pub snapshot_keep_entries: u64,
     /// The most bytes of those entries. The default, `None`, is 2 KiB for each of `snapshot_keep_entries`, and at least
     /// 16 MiB. Entries that were applied before a restart count only by number, until this many bytes follow them.
@@ -317,7 +320,7 @@ impl Config {
             tail_bytes_max: 16 << 20,
             apply_bytes_max: 1 << 20,
             snapshot_after_bytes: 64 << 20,
-            snapshot_keep_entries: 10_000,
+            snapshot_keep_entries: KEEP_ENTRIES_DEFAULT,
             snapshot_chunk_bytes: 256 << 10,
             snapshot_bytes_max: 4 << 30,
             snapshot_after_entries: None,
@@ -406,6 +409,11 @@ impl Config {
         self.snapshot_keep_bytes.unwrap_or(self.snapshot_keep_entries.saturating_mul(2 << 10).max(16 << 20))
     }
 
+    /// Whether the user has bounded the log more tightly than the defaults do. It then keeps no further entries for a member.
+    pub(crate) fn limits_retention(&self) -> bool {
+        self.snapshot_keep_bytes.is_some() || self.snapshot_keep_entries < KEEP_ENTRIES_DEFAULT
+    }
+
     /// For `quorate-sharded`, which adds the other members itself.
     #[doc(hidden)]
     #[must_use]
@@ -475,3 +483,5 @@ impl Checkable for Config {
         check::check(self).map_err(InvalidConfig::from)
     }
 }
+
+const KEEP_ENTRIES_DEFAULT: u64 = 10_000;

@@ -41,7 +41,7 @@ impl Snapshotting {
 
     /// Counts a batch of entries that is handed to the state machine.
     pub(crate) fn count(&mut self, state: &State, batch: &[Committed]) {
-        self.compaction.count(&state.config, batch);
+        self.compaction.count(state, batch);
     }
 
     pub(crate) fn take_if_due(&mut self, state: &mut State, applying: &Applying) {

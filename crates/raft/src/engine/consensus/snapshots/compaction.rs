@@ -1,4 +1,7 @@
 //! Decides when to take a snapshot, and how much of the log to keep behind it.
+//!
+//! The `snapshot_keep_*` settings give the usual length. While a member lacks older entries, the log keeps those too, up to an eighth
+//! of the state's size. Followers do the same, because one of them may lead when that member returns.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -12,6 +15,8 @@ use crate::engine::consensus::replication::Progress;
 use crate::engine::{Committed, EngineOutput, Output};
 use crate::types::config::Config;
 use crate::types::entry::{EntryId, Index};
+use crate::types::envelope::Control;
+use crate::types::membership::Report;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Compaction {
@@ -27,8 +32,10 @@ pub(crate) struct Compaction {
     wants_data: bool,
     /// The cost of all applied entries.
     total: u64,
-    /// Earlier values of `total`, by index. The oldest marks where the entries to keep begin.
+    /// Earlier values of `total`, by index, as far back as the log may be kept.
     samples: VecDeque<(Index, u64)>,
+    /// On a follower: the index through which to discard the log if the leader reports that no member lacks those entries.
+    unconfirmed_discard: Option<Index>,
     /// Followers that have installed the current snapshot.
     catching_up: BTreeSet<NodeId>,
 }
@@ -64,11 +71,12 @@ impl Compaction {
         self.snapshot_bytes = Some(bytes);
         self.wants_data = false;
         self.samples.clear();
+        self.unconfirmed_discard = None;
     }
 
-    pub(super) fn count(&mut self, config: &Config, batch: &[Committed]) {
+    pub(super) fn count(&mut self, state: &State, batch: &[Committed]) {
         let Some(first) = batch.first() else { return };
-        let keep = config.keep_bytes();
+        let keep = state.config.keep_bytes();
         if self.samples.back().is_none_or(|(_, total)| self.total - total >= keep / 16) {
             self.samples.push_back((first.id.index - 1, self.total));
         }
@@ -76,8 +84,55 @@ impl Compaction {
         self.total += bytes;
         self.bytes_since += bytes;
         self.entries_since += batch.len() as u64;
-        while self.samples.front().is_some_and(|(_, total)| self.total - total > keep) {
+        let horizon = keep.max(self.catch_up_bytes_max(state));
+        while self.samples.front().is_some_and(|(_, total)| self.total - total > horizon) {
             self.samples.pop_front();
+        }
+    }
+
+    /// The oldest index after which the applied entries are known to cost at most `bytes`.
+    fn oldest_within(&self, bytes: u64) -> Option<Index> {
+        let position = self.samples.partition_point(|(_, total)| self.total - total > bytes);
+        self.samples.get(position).map(|(index, _)| *index)
+    }
+
+    /// The most bytes of entries to keep for a member that lacks them. It bounds the log if that member never returns.
+    fn catch_up_bytes_max(&self, state: &State) -> u64 {
+        if state.config.limits_retention() {
+            return 0;
+        }
+        let state_bytes =
+            if state.driver.is_on_disk { state.driver.database_bytes } else { self.snapshot_bytes };
+        state_bytes.unwrap_or(0) / CATCH_UP_DIVISOR
+    }
+
+    /// Lowers the last index to discard, so that the log keeps what a member may lack.
+    fn keep_for_members(&self, state: &State, through: Index) -> Index {
+        let bytes_max = self.catch_up_bytes_max(state);
+        if bytes_max == 0 {
+            return through;
+        }
+        let Some(oldest) = self.oldest_within(bytes_max) else { return through };
+        let replicated = match state.leadership() {
+            Some(leadership) => leadership.peers().values().map(|peer| peer.matched).min().unwrap_or(through),
+            // Format 1 has no message by which a follower could ask.
+            None if state.log.committed_configuration().is_format_1() => through,
+            None => 0,
+        };
+        through.min(oldest.max(replicated))
+    }
+
+    /// On a follower: discards the entries that it has kept for other members, unless the leader's report shows that one lacks them.
+    /// After a lost report, they stay until the next snapshot.
+    pub(crate) fn leader_reported(&mut self, state: &mut State, report: &Report) {
+        let Some(through) = self.unconfirmed_discard.take() else { return };
+        // The lag counts from the leader's commit index, which is at least this node's.
+        let lag_max = state.log.commit().saturating_sub(through);
+        let has_entries = |node| {
+            report.replicas.get(node).and_then(|replica| replica.lag).is_some_and(|lag| lag <= lag_max)
+        };
+        if through > state.log.before().index && report.configuration.members.keys().all(has_entries) {
+            discard(state, through);
         }
     }
 
@@ -87,7 +142,7 @@ impl Compaction {
         if self.total <= config.keep_bytes() {
             return by_entries;
         }
-        by_entries.max(self.samples.front().map_or(last, |(index, _)| *index))
+        by_entries.max(self.oldest_within(config.keep_bytes()).unwrap_or(last))
     }
 
     pub(super) fn start_if_due(&mut self, state: &mut State, applying: &Applying) {
@@ -203,8 +258,9 @@ impl Compaction {
         if last.index + u64::from(adds_data) <= state.log.snapshot().index || !state.log.contains(last) {
             return false;
         }
-        let through = through.clamp(state.log.before().index, last.index);
         self.snapshot_bytes = bytes;
+        let usual = through.clamp(state.log.before().index, last.index);
+        let through = self.keep_for_members(state, usual).max(state.log.before().index);
         self.wants_data &= !adds_data;
         state.store_snapshot(last, data, through);
         if state.driver.runs_snapshot_tasks {
@@ -213,6 +269,13 @@ impl Compaction {
             sweep_files(state);
         }
         state.compact(through);
+        self.unconfirmed_discard = None;
+        if through < usual && !state.is_leader() {
+            self.unconfirmed_discard = Some(usual);
+            if let Some(leader) = state.leader() {
+                state.send_control(leader, Control::Query { boot: state.boot, sequence: 0 });
+            }
+        }
         true
     }
 
@@ -229,14 +292,21 @@ impl Compaction {
         }
         let snapshot = state.log.snapshot().index;
         let through = through.max(self.discard_through(&state.config, snapshot).min(snapshot));
-        state.outbox.discard(through + 1);
-        state.compact(through);
-        state.dirty = true;
+        discard(state, through);
         true
     }
+}
+
+/// Discards entries that the stored snapshot covers.
+fn discard(state: &mut State, through: Index) {
+    state.outbox.discard(through + 1);
+    state.compact(through);
+    state.dirty = true;
 }
 
 /// While a snapshot is being sent, the thresholds for the next one are this many times higher.
 const OVERDUE_FACTOR: u64 = 4;
 /// The fewest bytes of entries between two early compactions.
 const EARLY_BYTES_MIN: u64 = 4 << 20;
+/// The log that is kept for a member is at most the state's size divided by this.
+const CATCH_UP_DIVISOR: u64 = 8;
