@@ -1,7 +1,13 @@
 //! Leases on the paused clock.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use bytes::Bytes;
 use quorate_kv::error::Size;
-use quorate_kv::{Error, Keys};
+use quorate_kv::{Error, Keys, Kv};
+use quorate_transport::faulty::{Faults, LinkQueue};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::api::on_both;
@@ -208,4 +214,51 @@ async fn a_rolling_restart_delays_a_long_lease_by_at_most_a_64th() {
     }
     let lifetime = kv.time_to_live(lease).await.unwrap() + granted.elapsed();
     assert!((639 * SECOND..652 * SECOND).contains(&lifetime), "{lifetime:?}");
+}
+
+#[tokio::test(start_paused = true)]
+#[cfg_attr(debug_assertions, ignore = "slow")]
+async fn holders_keep_their_leases_while_300_clients_import_large_values() {
+    let mut cluster = KvCluster::formed().await;
+    // The 64 MiB of commands that a member takes need 16 s on these links.
+    let mut faults = Faults::default();
+    faults.bandwidth = Some(4 << 20);
+    faults.queue = LinkQueue::ByLane;
+    for transport in cluster.transports.values() {
+        for peer in 1..=3_u64 {
+            transport.set_peer(peer.into(), faults);
+        }
+    }
+    let members = Vec::from_iter(cluster.members.values().map(|member| Kv::clone(member)));
+    let mut holders = members.clone();
+    holders.push(cluster.client(100));
+    let mut leases = Vec::new();
+    for holder in &holders {
+        leases.push(holder.lease(10 * SECOND).await.unwrap());
+    }
+
+    // The members' own clients write too, so that two of them forward commands.
+    let mut writers = Vec::from_iter((200..500).map(|id| cluster.client(id)));
+    writers.extend(members.iter().cycle().take(150).cloned());
+    let value = Bytes::from(vec![7; 256 << 10]);
+    let written = Arc::new(AtomicUsize::new(0));
+    let mut imports = JoinSet::new();
+    for writer in writers {
+        let value = value.clone();
+        let written = Arc::clone(&written);
+        imports.spawn(async move {
+            loop {
+                if writer.put("imported", value.clone()).await.is_ok() {
+                    written.fetch_add(1, Ordering::Relaxed);
+                }
+            }
+        });
+    }
+
+    sleep(25 * SECOND).await;
+    for (position, lease) in leases.iter().enumerate() {
+        assert!(timeout(SECOND / 100, lease.lost()).await.is_err(), "holder {position} has lost its lease");
+    }
+    let written = written.load(Ordering::Relaxed);
+    assert!(written >= 100, "only {written} values were imported");
 }

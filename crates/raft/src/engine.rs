@@ -66,6 +66,7 @@ pub use self::applier::{Answer, Applier, ApplyError, SnapshotView};
 #[cfg(feature = "driver")]
 pub(crate) use self::applier::{Answers, Slot, panic_text, recorded_poison};
 pub use self::command::EncodedCommand;
+pub(crate) use self::command::Priority;
 pub(crate) use self::event::{Event, RoleKind};
 pub use self::interface::{AdminRequest, EngineInput, EngineOutput, ReadLevel};
 pub use self::io::{Committed, Input, LoadPurpose, LoadRequest, Output, ProposalId, ReadId};
@@ -258,7 +259,12 @@ impl Engine {
             Input::Deadline if parts.sleep.is_asleep() => {}
             Input::Deadline => self.check_deadlines(),
             Input::Propose { id, command } => {
-                let command = EncodedCommand { bytes: command, conditions: None, growth: 0 };
+                let command = EncodedCommand {
+                    bytes: command,
+                    conditions: None,
+                    growth: 0,
+                    priority: Priority::Normal,
+                };
                 parts.proposals.propose(state, &parts.vocabularies, id, command);
             }
             Input::Read { id } => self.read(id, ReadLevel::Linearizable),

@@ -38,7 +38,7 @@ use std::sync::Arc;
 
 pub(crate) use self::any::AnyNode;
 #[cfg(feature = "typed")]
-pub(crate) use self::proposals::{Prepared, prepare, prepare_canonical, response};
+pub(crate) use self::proposals::{Prepared, prepare, prepare_canonical, propose_urgent, response};
 #[cfg(feature = "typed")]
 pub(crate) use self::reads::downcast;
 pub use self::sessions::Session;

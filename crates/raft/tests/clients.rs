@@ -7,6 +7,7 @@ mod calls;
 mod feed;
 mod identity;
 mod locks;
+mod urgent;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -124,6 +124,16 @@ impl Nodes {
         self.rafts.values().filter(in_reach).find(leads).expect("a leader").status().node
     }
 
+    /// Proposes commands of 256 KiB at one wake-up, and carries out no output yet.
+    fn propose_large(&mut self, node: NodeId, count: u64) {
+        let now = self.now;
+        let command = Bytes::from(vec![0; 256 << 10]);
+        for id in 0..count {
+            self.raft(node)
+                .handle(now, Input::Propose { id: ProposalId(id), command: command.clone() }.into());
+        }
+    }
+
     fn propose(&mut self, node: NodeId, id: u64) {
         let command = Bytes::from(format!("command {id}"));
         self.handle(node, Input::Propose { id: ProposalId(id), command });
@@ -218,5 +228,41 @@ fn proposals_at_one_wake_up_share_a_write_and_a_broadcast() {
             outputs.iter().filter(|output| matches!(output, EngineOutput::Raft(Output::Persist(_)))).count();
         let sends = outputs.iter().filter(|output| matches!(output, EngineOutput::Send { .. })).count();
         assert_eq!((writes, sends), (1, 2));
+    });
+}
+
+#[test]
+fn a_burst_enters_the_log_in_turn_and_is_applied_in_order() {
+    on_both(|kind| {
+        for is_leader in [true, false] {
+            let mut nodes = Nodes::new(kind, 3);
+            nodes.run(Duration::from_secs(1));
+            let leader = nodes.leader();
+            let node = *nodes.rafts.keys().find(|node| (**node == leader) == is_leader).expect("a node");
+            nodes.propose_large(node, 40);
+            nodes.settle();
+            assert_eq!(nodes.answers, Vec::from_iter((0..40).map(|id| (node, ProposalId(id), Ok(())))));
+        }
+    });
+}
+
+#[test]
+fn proposals_that_never_enter_the_log_are_not_done() {
+    on_both(|kind| {
+        let mut nodes = Nodes::new(kind, 3);
+        nodes.run(Duration::from_secs(1));
+        let leader = nodes.leader();
+        let before = nodes.raft(leader).status().last.index;
+        nodes.cut.push(leader);
+        nodes.propose_large(leader, 40);
+        nodes.settle();
+        assert_eq!(nodes.raft(leader).status().last.index, before + 4, "the window starts at 1 MiB");
+
+        nodes.run(Duration::from_secs(6));
+        assert_eq!(nodes.answers.len(), 40);
+        for (_, id, answer) in &nodes.answers {
+            let expected = if id.0 < 4 { ProposeError::TimedOut } else { ProposeError::NoLeader };
+            assert_eq!(*answer, Err(expected));
+        }
     });
 }

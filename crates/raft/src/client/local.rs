@@ -22,8 +22,11 @@ pub(super) async fn attempt(
 ) -> Result<Answer, Failure> {
     let server = responder.id();
     let caller = Caller::local(server);
-    if let (Request::Propose { once, version, command, .. }, true) = (request, responder.is_canonical()) {
-        let slot = within(deadline, responder.propose(caller, *once, *version, command.clone())).await??;
+    if let (Request::Propose { once, version, command, is_urgent }, true) =
+        (request, responder.is_canonical())
+    {
+        let slot = within(deadline, responder.propose(caller, *once, *version, command.clone(), *is_urgent))
+            .await??;
         return Ok(Answer {
             bytes: Bytes::new(),
             response: Some(slot),

@@ -283,14 +283,18 @@ fn decode(
 async fn answer(
     served: Result<Arc<Served>, Status>,
     caller: Caller,
-    request: Request,
+    mut request: Request,
     bytes: usize,
     lane: Lane,
 ) -> Result<Body, Status> {
     let served = served?;
+    // The lane says whether a command is urgent.
+    if let Request::Propose { is_urgent, .. } = &mut request {
+        *is_urgent = lane == Lane::Control && bytes <= URGENT_BYTES_MAX;
+    }
     let class = match request {
         Request::Poll { .. } => Class::Poll,
-        Request::Propose { .. } if lane == Lane::Control && bytes <= URGENT_BYTES_MAX => Class::Urgent,
+        Request::Propose { is_urgent: true, .. } => Class::Urgent,
         _ => Class::Ordinary,
     };
     let _admitted = served.admit(caller.node, class, bytes).map_err(|limit| {

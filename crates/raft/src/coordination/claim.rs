@@ -210,6 +210,10 @@ impl Claim {
     async fn send(&self, request: Request, attempt_timeout: Duration) -> Result<Reply, LockError> {
         let reply = async {
             match &self.access {
+                // A release must not pass the request that adds its claim, so only a renewal is urgent.
+                Access::Member(coordinator) if matches!(request, Request::Renew { .. }) => {
+                    Ok(crate::node::propose_urgent(coordinator.node(), request.into()).await?)
+                }
                 Access::Member(coordinator) => Ok(coordinator.node().propose(request).await?),
                 Access::Remote(client) => {
                     let mut session = self.unanswered.lock().await;

@@ -18,6 +18,22 @@ pub struct EncodedCommand {
     pub(super) conditions: Option<Box<Conditions>>,
     /// By how many bytes it exceeds its bincode form, if that matters for the size limit.
     pub(crate) growth: usize,
+    pub(crate) priority: Priority,
+}
+
+/// Whether a proposal waits for its turn among the others of its node.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Priority {
+    Normal,
+    /// A small command that load must not delay, such as the renewal of a lease.
+    Urgent,
+}
+
+impl Priority {
+    /// A limit on pending proposals, for one of this priority. Normal proposals cannot fill the half that urgent ones have in addition.
+    pub(crate) fn limit(self, max: usize) -> usize {
+        if self == Self::Urgent { max.saturating_mul(2) } else { max }
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -75,7 +91,7 @@ impl EncodedCommand {
         let is_conditional =
             fallback.is_some() || (application > 0 && application > status().application_version);
         let conditions = is_conditional.then(|| Box::new(Conditions { application, fallback }));
-        Ok((Self { bytes, growth: 0, conditions }, decoded))
+        Ok((Self { bytes, growth: 0, conditions, priority: Priority::Normal }, decoded))
     }
 
     /// Takes a command that has one encoding, and needs this application version.
@@ -83,7 +99,7 @@ impl EncodedCommand {
     pub(crate) fn requiring(bytes: Bytes, application: u32, status: impl Fn() -> Status) -> Self {
         let is_conditional = application > 0 && application > status().application_version;
         let conditions = is_conditional.then(|| Box::new(Conditions { application, fallback: None }));
-        Self { bytes, growth: 0, conditions }
+        Self { bytes, growth: 0, conditions, priority: Priority::Normal }
     }
 
     /// Makes the command part of a proposal, such as [`Proposal::Command`].
@@ -114,7 +130,7 @@ impl From<Proposal> for EncodedCommand {
             let error = ProposeError::Unsupported("it needs format 2.1; upgrade all nodes");
             Box::new(Conditions { application: 0, fallback: Some(Err(error)) })
         });
-        Self { bytes: proposal.encode(), conditions, growth: 0 }
+        Self { bytes: proposal.encode(), conditions, growth: 0, priority: Priority::Normal }
     }
 }
 

@@ -13,7 +13,9 @@ impl Engine {
     pub(crate) fn deferral_key(&self) -> u64 {
         let state = &self.state;
         let commit = self.state.log.commit();
-        let applied = self.consensus.applying.is_restored() && self.consensus.applying.dispatched() == commit;
+        let applied = self.consensus.applying.is_restored()
+            && self.consensus.applying.dispatched() == commit
+            && !self.parts.proposals.has_held();
         // Until the last entry is committed, a message is sure to follow and to bring the status up to date.
         let mut persisted =
             (commit..state.log.last()).contains(&state.log.stable()) && !state.outbox.holds_outputs();

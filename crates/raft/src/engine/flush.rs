@@ -34,7 +34,7 @@ impl Engine {
         }
 
         // New calls.
-        if self.parts.proposals.poll(self.state.now) {
+        if self.parts.proposals.poll(&self.state, self.consensus.applying.applied()) {
             self.flush_proposals();
         }
         if !self.consensus.reads.is_idle() {

@@ -2,8 +2,11 @@
 //!
 //! A leader appends a proposal. A follower forwards it to the leader, which replies with its index. If the entry
 //! that is applied at that index has the leader's term, the command is committed. Otherwise it never will be.
+//!
+//! Under load, a proposal is first held until the [`window`] has room. An urgent proposal is never held.
 
 mod transcoding;
+mod window;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -12,8 +15,9 @@ use bytes::Bytes;
 use quorate_core::{BootId, NodeId, Time};
 
 use self::transcoding::{Requests, Stage};
+use self::window::Window;
 use super::clocks::Clocks;
-use super::command::{Conditions, EncodedCommand};
+use super::command::{Conditions, EncodedCommand, Priority};
 use super::consensus::applying::Applying;
 use super::consensus::replication::{self, Replication};
 use super::consensus::{Consensus, State};
@@ -33,6 +37,11 @@ use crate::types::message::Payload;
 pub(super) struct Proposals {
     /// Whether the commands are `Typed`, and so have both a bincode and a self-describing encoding.
     pub(super) has_typed_commands: bool,
+    /// Not yet in the window, oldest first.
+    held: VecDeque<Held>,
+    held_bytes: usize,
+    /// Counts the proposals of all later stages.
+    window: Window,
     /// Neither appended nor forwarded yet.
     waiting: VecDeque<Waiting>,
     /// The conditions of waiting proposals. None is handed over before these are decided.
@@ -73,12 +82,22 @@ struct Call {
     /// Its place among this node's proposals, which it keeps if it must wait again.
     number: u64,
     deadline: Time,
+    priority: Priority,
+    /// Its share of the window. This and `number` are zero while it is held.
+    cost: usize,
 }
 
 impl Call {
     fn has_waited(&self, state: &State, time: Duration) -> bool {
         self.deadline + time <= state.now + state.config.proposal_timeout
     }
+}
+
+#[derive(Clone, Debug)]
+struct Held {
+    call: Call,
+    command: Bytes,
+    conditions: Option<Box<Conditions>>,
 }
 
 #[derive(Clone, Debug)]
@@ -119,11 +138,12 @@ impl Proposals {
     /// Whether proposals have only timed out of late, and the next one is slow too. The cause may have changed meanwhile.
     #[inline]
     pub(super) fn keep_timing_out(&self, state: &State) -> bool {
+        let held = || self.held.front().map(|held| &held.call);
         let waiting = || self.waiting.front().map(|waiting| &waiting.call);
         let appended = || self.appended.front().map(|(_, call)| call);
         let is_slow = |call: &Call| call.has_waited(state, state.config.election_timeout_min);
         self.has_timed_out
-            && [waiting(), self.oldest_forwarded(), appended()].into_iter().flatten().any(is_slow)
+            && [held(), waiting(), self.oldest_forwarded(), appended()].into_iter().flatten().any(is_slow)
     }
 
     fn oldest_forwarded(&self) -> Option<&Call> {
@@ -170,7 +190,7 @@ impl Proposals {
         command: EncodedCommand,
     ) {
         let counted = command.len();
-        let EncodedCommand { bytes: mut command, conditions, .. } = command;
+        let EncodedCommand { bytes: mut command, conditions, priority, .. } = command;
         if vocabularies.uncommitted_version(state).is_some() {
             command = mark_as_newer(command);
         }
@@ -186,38 +206,72 @@ impl Proposals {
             let error = ProposeError::TooLarge { len: command.len(), max };
             return state.outbox.push(Output::ProposalFailed { id, error });
         }
-        if self.count >= state.config.proposals_max {
+        if self.count >= priority.limit(state.config.proposals_max) {
             let error = ProposeError::Overloaded("proposals_max");
             return state.outbox.push(Output::ProposalFailed { id, error });
         }
-        let waiting_bytes = self.waiting_bytes + command.len();
-        if waiting_bytes > state.config.uncommitted_bytes_max && self.waiting_bytes > 0 {
+        let queued_bytes = self.held_bytes + self.waiting_bytes;
+        if queued_bytes > 0
+            && queued_bytes + command.len() > priority.limit(state.config.uncommitted_bytes_max)
+        {
             let error = ProposeError::Overloaded("uncommitted_bytes_max");
             return state.outbox.push(Output::ProposalFailed { id, error });
         }
-        self.waiting_bytes = waiting_bytes;
         let deadline = state.now + state.config.proposal_timeout;
         self.count += 1;
-        if let Some(conditions) = conditions {
-            self.undecided.insert(id, conditions);
+        let call = Call { id, number: 0, deadline, priority, cost: 0 };
+        let proposal = Held { call, command, conditions };
+        if priority == Priority::Urgent || (self.held.is_empty() && self.window.has_room(state)) {
+            self.enter_window(proposal);
+        } else {
+            self.held_bytes += proposal.command.len();
+            self.held.push_back(proposal);
         }
-        self.proposed += 1;
-        let call = Call { id, number: self.proposed, deadline };
-        self.waiting.push_back(Waiting { call, command, stage: Stage::Proposed });
         // One timer serves all proposals, to within a sixteenth of the timeout.
         self.next_timeout_check.get_or_insert_with(|| state.now + state.config.proposal_timeout / 16);
     }
 
-    /// Ends a pause that is over. Returns whether there is anything to hand to the leader.
-    pub(super) fn poll(&mut self, now: Time) -> bool {
-        self.paused.take_if(|until| *until <= now);
-        !self.waiting.is_empty() || self.draining
+    #[inline]
+    fn enter_window(&mut self, Held { mut call, command, conditions }: Held) {
+        if let Some(conditions) = conditions {
+            self.undecided.insert(call.id, conditions);
+        }
+        self.proposed += 1;
+        call.number = self.proposed;
+        call.cost = self.window.enter(command.len());
+        self.requeue(Waiting { call, command, stage: Stage::Proposed });
+    }
+
+    fn next_held(&mut self) -> Option<Held> {
+        let next = self.held.pop_front()?;
+        self.held_bytes -= next.command.len();
+        Some(next)
+    }
+
+    /// Whether a proposal waits for the state machine's progress.
+    #[inline]
+    pub(super) fn has_held(&self) -> bool {
+        !self.held.is_empty()
+    }
+
+    /// Fills the window, and ends a pause that is over. Returns whether there is anything to hand to the leader or to refuse.
+    pub(super) fn poll(&mut self, state: &State, applied: Index) -> bool {
+        self.window.release(state, applied);
+        while self.has_held() && self.window.has_room(state) {
+            let Some(held) = self.next_held() else { break };
+            self.enter_window(held);
+        }
+        self.paused.take_if(|until| *until <= state.now);
+        !self.waiting.is_empty() || self.has_held() || self.draining
     }
 
     /// Fails the proposals that have not left this node.
     pub(super) fn refuse_waiting(&mut self, state: &mut State, error: &ProposeError) {
         while let Some(Waiting { call, .. }) = self.next_waiting() {
-            self.fail(state, call.id, error.clone());
+            self.fail(state, call, error.clone());
+        }
+        while let Some(Held { call, .. }) = self.next_held() {
+            self.fail(state, call, error.clone());
         }
     }
 
@@ -257,10 +311,10 @@ impl Proposals {
             };
             match chosen {
                 Ok(command) if command.len() > max => {
-                    self.fail(state, call.id, ProposeError::TooLarge { len: command.len(), max });
+                    self.fail(state, call, ProposeError::TooLarge { len: command.len(), max });
                 }
                 Ok(command) => self.requeue(Waiting { call, command, stage }),
-                Err(error) => self.fail(state, call.id, error),
+                Err(error) => self.fail(state, call, error),
             }
         }
     }
@@ -276,11 +330,9 @@ impl Proposals {
             let plain = if is_stamped(&command) { unstamp(command) } else { Some(command) };
             match plain {
                 Some(command) => self.requeue(Waiting { call, command, stage }),
-                None => self.fail(
-                    state,
-                    call.id,
-                    ProposeError::Unsupported("it needs format 2; upgrade all nodes"),
-                ),
+                None => {
+                    self.fail(state, call, ProposeError::Unsupported("it needs format 2; upgrade all nodes"))
+                }
             }
         }
     }
@@ -329,10 +381,10 @@ impl Proposals {
             match result.map(|result| self.requests.accept(state, own, &waiting.command, result)) {
                 None => self.requeue(waiting),
                 Some(Ok(command)) if command.len() > max => {
-                    self.fail(state, call.id, ProposeError::TooLarge { len: command.len(), max });
+                    self.fail(state, call, ProposeError::TooLarge { len: command.len(), max });
                 }
                 Some(Ok(command)) => self.requeue(Waiting { call, command, stage: Stage::Transcoded(from) }),
-                Some(Err(error)) => self.fail(state, call.id, error),
+                Some(Err(error)) => self.fail(state, call, error),
             }
         }
     }
@@ -395,13 +447,13 @@ impl Proposals {
             let Some(Waiting { call, command, stage }) = self.next_waiting() else { break };
             let author = stage.transcoder().map_or(proposer, Author::Transcoder);
             if let Some(unfit) = vocabularies.check(state, author, &command) {
-                self.fail(state, call.id, unfit.into());
+                self.fail(state, call, unfit.into());
                 continue;
             }
             let index = state.log.last() + 1 + entries.len() as u64;
             let cost = command.len() + ENTRY_OVERHEAD_BYTES;
-            if !replication.reserve(state, index, cost) {
-                self.fail(state, call.id, ProposeError::Overloaded("uncommitted_bytes_max"));
+            if !replication.reserve(state, index, cost, call.priority) {
+                self.fail(state, call, ProposeError::Overloaded("uncommitted_bytes_max"));
                 continue;
             }
             self.place((index, state.term()), call);
@@ -429,7 +481,7 @@ impl Proposals {
         let late = state.now + state.config.proposal_timeout / 2;
         while self.waiting.front().is_some_and(|next| next.call.deadline < late) && self.is_congested() {
             let Some(Waiting { call, .. }) = self.next_waiting() else { break };
-            self.fail(state, call.id, ProposeError::Overloaded("the link to the leader"));
+            self.fail(state, call, ProposeError::Overloaded("the link to the leader"));
         }
         while self.is_next_ready() && self.paused.is_none() && !self.is_congested() {
             let transcoder = self.waiting.front().and_then(|next| next.stage.transcoder());
@@ -525,7 +577,7 @@ impl Proposals {
         for (call, position) in std::mem::take(&mut forwarded.calls).into_iter().zip(0..) {
             match (unfit.remove(&position), call) {
                 (None, call) => forwarded.calls.push(call),
-                (Some(cause), Some(call)) => self.fail(state, call.id, cause.into()),
+                (Some(cause), Some(call)) => self.fail(state, call, cause.into()),
                 (Some(_), None) => {}
             }
         }
@@ -534,6 +586,8 @@ impl Proposals {
 
     #[cfg(feature = "driver")]
     pub(super) fn free_buffers(&mut self) {
+        self.held.shrink_to_fit();
+        self.window.free_buffers();
         self.waiting.shrink_to_fit();
         self.appended.shrink_to_fit();
     }
@@ -567,12 +621,12 @@ impl Proposals {
             let index = first + offset as u64;
             if index <= applying.dispatched() {
                 // The entry was applied before this reply arrived, so its response is gone.
-                self.fail(state, call.id, ProposeError::Overtaken);
+                self.fail(state, call, ProposeError::Overtaken);
             } else {
                 let displaced = self.place((index, forwarded.term), call);
                 if let Some(displaced) = displaced {
                     state.refuse(from, "two commands at the same index and term");
-                    self.fail(state, displaced.id, ProposeError::LeaderLost);
+                    self.fail(state, displaced, ProposeError::LeaderLost);
                 }
             }
         }
@@ -595,7 +649,8 @@ impl Proposals {
 
     /// Marks this node's proposals in a batch that is about to be applied, and fails those that were overwritten.
     pub(super) fn resolve(&mut self, state: &mut State, entries: &mut [Committed]) {
-        for entry in entries {
+        let mut cost = 0;
+        for entry in entries.iter_mut() {
             while let Some(&((index, term), call)) = self.appended.front() {
                 if index > entry.id.index {
                     break;
@@ -607,10 +662,14 @@ impl Proposals {
                     self.succeeded = state.now;
                     self.has_timed_out = false;
                     entry.proposal = Some(call.id);
+                    cost += call.cost;
                 } else {
-                    self.fail(state, call.id, ProposeError::LeaderChanged);
+                    self.fail(state, call, ProposeError::LeaderChanged);
                 }
             }
+        }
+        if let Some(last) = entries.last() {
+            self.window.dispatched(last.id.index, cost);
         }
     }
 
@@ -629,19 +688,7 @@ impl Proposals {
         }
         let late = |call: &Call| call.deadline <= now;
         let pending = self.count;
-        while self.waiting.front().is_some_and(|waiting| late(&waiting.call)) {
-            if let Some(waiting) = self.next_waiting() {
-                let error = match state.leader() {
-                    Some(_) if is_catching_up(state) => ProposeError::CatchingUp,
-                    Some(_) if self.requests.holds(&waiting) => ProposeError::Overloaded(
-                        "the link to the members with the oldest application version",
-                    ),
-                    Some(_) => ProposeError::Overloaded("the link to the leader"),
-                    None => state.problem().map_or(ProposeError::NoLeader, ProposeError::Misconfigured),
-                };
-                self.fail(state, waiting.call.id, error);
-            }
-        }
+        self.expire_unsent(state, is_catching_up);
         let mut timed_out = Vec::new();
         self.forwarded.retain(|_, forwarded| {
             for call in &mut forwarded.calls {
@@ -662,6 +709,37 @@ impl Proposals {
         self.next_timeout_check = (self.count > 0).then_some(next);
     }
 
+    /// Fails the overdue proposals that have not left this node, and so are not done.
+    fn expire_unsent(&mut self, state: &mut State, is_catching_up: impl Fn(&State) -> bool) {
+        let error = |state: &State, bottleneck| match state.leader() {
+            Some(_) if is_catching_up(state) => ProposeError::CatchingUp,
+            Some(_) => ProposeError::Overloaded(bottleneck),
+            None => state.problem().map_or(ProposeError::NoLeader, ProposeError::Misconfigured),
+        };
+        // An urgent proposal may have passed older ones, so the deadlines are not in order.
+        for _ in 0..self.waiting.len() {
+            let Some(waiting) = self.next_waiting() else { break };
+            if waiting.call.deadline > state.now {
+                self.requeue(waiting);
+                continue;
+            }
+            let bottleneck = match self.requests.holds(&waiting) {
+                true => "the link to the members with the oldest application version",
+                false => "the link to the leader",
+            };
+            let error = error(state, bottleneck);
+            self.fail(state, waiting.call, error);
+        }
+        // A proposal that entered the log just before its deadline would time out as unknown.
+        let margin =
+            if state.leader().is_some() { state.config.proposal_timeout / 4 } else { Duration::ZERO };
+        while self.held.front().is_some_and(|held| held.call.deadline <= state.now + margin) {
+            let Some(Held { call, .. }) = self.next_held() else { break };
+            let error = error(state, "the commands ahead of it");
+            self.fail(state, call, error);
+        }
+    }
+
     /// On a leader: returns the index of the first command, or `None` if it refuses them all.
     fn append_forwarded(
         &self,
@@ -680,7 +758,7 @@ impl Proposals {
         }
         let last = state.log.last();
         let bytes = commands.iter().map(|command| command.len() + ENTRY_OVERHEAD_BYTES).sum();
-        if !replication.reserve(state, last + commands.len() as u64, bytes) {
+        if !replication.reserve(state, last + commands.len() as u64, bytes, Priority::Normal) {
             return None;
         }
         let entries = commands.into_iter().zip(last + 1..);
@@ -700,12 +778,15 @@ impl Proposals {
 
     fn fail_all(&mut self, state: &mut State, calls: impl IntoIterator<Item = Call>, error: ProposeError) {
         for call in calls {
-            self.fail(state, call.id, error.clone());
+            self.fail(state, call, error.clone());
         }
     }
 
-    fn fail(&mut self, state: &mut State, id: ProposalId, error: ProposeError) {
+    fn fail(&mut self, state: &mut State, Call { id, cost, .. }: Call, error: ProposeError) {
         self.count -= 1;
+        self.window.leave(cost);
+        // A held proposal may fit now.
+        state.dirty |= self.has_held();
         self.undecided.remove(&id);
         state.outbox.push(Output::ProposalFailed { id, error });
     }

@@ -5,6 +5,8 @@ use std::cell::LazyCell;
 use quorate_driver::Error as DriverError;
 
 use super::{AnyNode, Node};
+#[cfg(feature = "typed")]
+use crate::engine::Priority;
 use crate::engine::{Answer, EncodedCommand, Proposal, Slot};
 use crate::node::driver::{Pending, Reply, Request};
 use crate::types::error::ProposeError;
@@ -15,6 +17,14 @@ use crate::types::state_machine::{Command, StateMachine};
 pub(crate) struct Prepared {
     pub(super) command: EncodedCommand,
     pub(super) slot: Slot,
+}
+
+#[cfg(feature = "typed")]
+impl Prepared {
+    pub(crate) fn with_priority(mut self, priority: Priority) -> Self {
+        self.command.priority = priority;
+        self
+    }
 }
 
 /// # Proposals
@@ -95,6 +105,16 @@ impl<S: StateMachine> Node<S> {
         results.reverse();
         results
     }
+}
+
+/// Like [`Node::propose`], ahead of the proposals that wait on this node.
+#[cfg(feature = "typed")]
+pub(crate) async fn propose_urgent<S: StateMachine>(
+    node: &Node<S>,
+    command: S::Command,
+) -> Result<S::Response, ProposeError> {
+    let prepared = prepare::<S>(&node.any, command, None)?.with_priority(Priority::Urgent);
+    node.any.propose(prepared, None).await.map(response::<S>)
 }
 
 /// Encodes a command for a node that runs an `S`.
@@ -203,7 +223,7 @@ impl AnyNode {
         let refusal = |limit| {
             if self.is_stopping() { ProposeError::NotRunning } else { ProposeError::Overloaded(limit) }
         };
-        self.quota.admit(len, slot).map_err(refusal)
+        self.quota.admit(len, command.priority, slot).map_err(refusal)
     }
 
     /// Sends `count` admitted proposals of `bytes` in all to the engine's task.

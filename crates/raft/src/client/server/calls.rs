@@ -13,14 +13,14 @@ use quorate_transport::Transport;
 use tokio::time::timeout;
 
 use super::administration::Administration;
-use super::{Application, Caller};
+use super::{Application, Caller, URGENT_BYTES_MAX};
 use crate::client::Consistency;
 use crate::client::admin::messages::{self, AdminRequest, MemberList};
 use crate::client::feed::streams::Filter;
 use crate::client::polls::POLL_WAIT;
 use crate::client::protocol::{self, Code, Failure, OpenedSession, Reply, Request};
 use crate::engine::status::Availability;
-use crate::engine::{ReadLevel, Slot, Status, panic_text};
+use crate::engine::{Priority, ReadLevel, Slot, Status, panic_text};
 use crate::node::AnyNode;
 use crate::types::error::{ProposeError, ReadError};
 use crate::types::read_token::ReadToken;
@@ -115,8 +115,8 @@ impl Responder {
                 .await?;
                 Ok(Bytes::new())
             }
-            Request::Propose { once, version, command, .. } => {
-                let slot = self.propose(caller, once, version, command).await?;
+            Request::Propose { once, version, command, is_urgent } => {
+                let slot = self.propose(caller, once, version, command, is_urgent).await?;
                 (self.application()?.encode_response)(slot)
                     .map_err(|error| Code::ResponseLost.because(error.0))
             }
@@ -207,6 +207,7 @@ impl Responder {
         once: Option<(SessionId, u64)>,
         required: u32,
         bytes: Bytes,
+        is_urgent: bool,
     ) -> Result<Slot, Failure> {
         let application = self.application()?;
         // An older server would not decode such a command, or would drop its new fields.
@@ -215,7 +216,9 @@ impl Responder {
             let is_manual = self.node.typed.commits_versions_manually;
             return Err(ProposeError::VersionRequired { required, current, is_manual }.into());
         }
-        let prepared = (application.prepare)(&self.node, caller, &bytes)?;
+        let priority =
+            if is_urgent && bytes.len() <= URGENT_BYTES_MAX { Priority::Urgent } else { Priority::Normal };
+        let prepared = (application.prepare)(&self.node, caller, &bytes)?.with_priority(priority);
         // A slice keeps the transport's whole buffer.
         drop(bytes);
         Ok(self.node.propose(prepared, once).await?)

@@ -27,7 +27,7 @@ pub(crate) use self::snapshot::{
 };
 use super::state::{Flags, State};
 use super::{Hooks, lease};
-use crate::engine::Event;
+use crate::engine::{Event, Priority};
 use crate::types::entry::{EntryId, Index};
 use crate::types::envelope::Pulse;
 use crate::types::message::{Payload, SnapshotProgress};
@@ -94,8 +94,8 @@ impl Replication {
     }
 
     /// Counts entries up to `last` against `uncommitted_bytes_max`. Returns false if they do not fit.
-    pub(crate) fn reserve(&mut self, state: &State, last: Index, bytes: usize) -> bool {
-        self.backlog.reserve(last, bytes, state.config.uncommitted_bytes_max)
+    pub(crate) fn reserve(&mut self, state: &State, last: Index, bytes: usize, priority: Priority) -> bool {
+        self.backlog.reserve(last, bytes, priority.limit(state.config.uncommitted_bytes_max))
     }
 
     /// Frees the entries that are both committed and durable here, so that neither the followers nor this node's

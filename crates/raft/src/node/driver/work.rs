@@ -10,8 +10,8 @@ use tokio::sync::oneshot;
 use super::seed::SeedRequest;
 use crate::engine::io::Committed;
 use crate::engine::{
-    AdminRequest, Answer, ApplyError, EncodedCommand, EngineInput, History, ReadLevel, Slot, SnapshotReader,
-    SnapshotView,
+    AdminRequest, Answer, ApplyError, EncodedCommand, EngineInput, History, Priority, ReadLevel, Slot,
+    SnapshotReader, SnapshotView,
 };
 use crate::node::stop::StopReason;
 use crate::types::config::Config;
@@ -59,11 +59,16 @@ impl Quota {
     }
 
     /// Counts a proposal, or names the limit that it exceeds. Any size fits if no other bytes are pending.
-    pub(crate) fn admit(&self, bytes: usize, slot: Option<Slot>) -> Result<(Reply, Pending), &'static str> {
+    pub(crate) fn admit(
+        &self,
+        bytes: usize,
+        priority: Priority,
+        slot: Option<Slot>,
+    ) -> Result<(Reply, Pending), &'static str> {
         let used = self.bytes.fetch_add(bytes, Ordering::Relaxed);
         let count = self.count.fetch_add(1, Ordering::Relaxed);
-        let is_too_large = used > 0 && used.saturating_add(bytes) > self.bytes_max;
-        if is_too_large || count >= self.count_max {
+        let is_too_large = used > 0 && used.saturating_add(bytes) > priority.limit(self.bytes_max);
+        if is_too_large || count >= priority.limit(self.count_max) {
             self.subtract(1, bytes);
             return Err(if is_too_large { "uncommitted_bytes_max" } else { "proposals_max" });
         }
