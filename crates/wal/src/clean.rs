@@ -118,7 +118,8 @@ impl<D: Disk> Log<D> {
     fn may_empty(&self, segment: u32) -> bool {
         let oldest = self.segment(segment);
         let few = oldest.live_records == 0 && 2 * oldest.live_slots <= u64::from(oldest.end - SEGMENT_HEADER);
-        self.is_emptied_for_damage(segment) || (self.cleaner.blocked.is_none() && (few || self.is_crowded()))
+        let is_due = few || segment <= self.evacuate_through || self.is_crowded();
+        self.is_emptied_for_damage(segment) || (self.cleaner.blocked.is_none() && is_due)
     }
 
     /// Whether only states and bounds keep a segment, and thereby an abandoned one, from retiring.

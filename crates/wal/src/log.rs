@@ -47,6 +47,8 @@ pub struct Log<#[cfg(any(unix, windows))] D: Disk = Directory, #[cfg(not(any(uni
     pub(crate) config: Config,
     /// While segments grow on demand: the configured size. `config` then has the present one.
     pub(crate) segment_bytes_max: Option<u32>,
+    /// Compaction empties the segments up to this number, because the log has shrunk. Zero if it has not.
+    pub(crate) evacuate_through: u32,
     pub(crate) store: StoreId,
     pub(crate) sealed: Sealed<D>,
     pub(crate) streams: BTreeMap<StreamId, Stream>,

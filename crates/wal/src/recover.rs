@@ -334,6 +334,7 @@ fn start_log<D: Disk>(
         disk,
         config,
         segment_bytes_max: None,
+        evacuate_through: 0,
         store,
         streams: replay.streams,
         segments,

@@ -8,6 +8,7 @@ use quorate_core::Outcome;
 
 use crate::config::FIRST_SEGMENT;
 use crate::error::is_full;
+use crate::log::Segment;
 use crate::prepare::Spare;
 use crate::{Disk, Error, Log};
 
@@ -63,8 +64,8 @@ impl<D: Disk> Log<D> {
     /// Lets the segments follow the size of the log, so that a small log takes little disk and a large one few files.
     ///
     /// Segments then have 4 MiB, and four times as much whenever the live records exceed eight segments, up to
-    /// [`segment_bytes`](crate::Config::segment_bytes). They shrink only at this call, so make it after each opening. A larger
-    /// record still fits.
+    /// [`segment_bytes`](crate::Config::segment_bytes). They shrink at this call and in [`maintain`](Log::maintain). Make the call after each
+    /// opening. A larger record still fits.
     ///
     /// # Errors
     /// As [`shrink`](Log::shrink).
@@ -74,17 +75,41 @@ impl<D: Disk> Log<D> {
         self.grow_segments_if_needed();
         self.shrink()?;
         self.drop_useless_spares();
+        // A few live records must not keep a large file. They are copied once, so a large record does not move for ever.
+        let is_large = |segment: &&Segment<_>| segment.length > self.config.segment_bytes;
+        if let Some(newest) = self.segments.iter().rfind(is_large) {
+            self.evacuate_through = newest.sequence;
+        }
         Ok(())
+    }
+
+    /// Whether [`maintain`](Log::maintain) would go on to replace segments that have
+    /// [grown on demand](Log::grow_segments_on_demand) by smaller ones. Does no I/O.
+    ///
+    /// Shrinking copies the live records, so wait until this has held for a while if the log often grows again.
+    pub fn can_shrink(&self) -> bool {
+        self.has_oversized_segments() || self.first_live <= self.evacuate_through
+    }
+
+    /// Whether the live records would fit the next smaller length of segments that grow on demand.
+    pub(crate) fn has_oversized_segments(&self) -> bool {
+        let Some(max) = self.segment_bytes_max else { return false };
+        self.grown_length(max.min(ON_DEMAND_SEGMENT_MIN), max) < self.config.segment_bytes
     }
 
     /// It runs when a segment begins, which leaves the background thread time to prepare the next in its new length.
     pub(crate) fn grow_segments_if_needed(&mut self) {
         let Some(max) = self.segment_bytes_max else { return };
+        self.config.segment_bytes = self.grown_length(self.config.segment_bytes, max);
+    }
+
+    /// The first length from `length` on that suits the live records.
+    fn grown_length(&self, mut length: u32, max: u32) -> u32 {
         let live: u64 = self.segments.iter().map(|segment| segment.live()).sum();
-        let length = &mut self.config.segment_bytes;
-        while *length < max && live > ON_DEMAND_SEGMENTS * u64::from(*length) {
-            *length = max.min(length.saturating_mul(4));
+        while length < max && live > ON_DEMAND_SEGMENTS * u64::from(length) {
+            length = max.min(length.saturating_mul(4));
         }
+        length
     }
 
     /// Leaves the current segment before it is full. All changes must be committed.

@@ -61,7 +61,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Commits and does optional idle-time work: compacts about 4 MiB, writes the [durability marker](Log::mark) and
-    /// preallocates the next segment.
+    /// preallocates the next segment. It also [shrinks](Log::can_shrink) segments that have grown on demand.
     ///
     /// Normally costs at most two syncs, plus the preallocation on a disk that is not [`concurrent`](Disk::concurrent).
     ///
@@ -70,6 +70,9 @@ impl<D: Disk> Log<D> {
     #[doc(alias = "compaction")]
     pub fn maintain(&mut self) -> Result<(), Error> {
         self.commit()?;
+        if self.has_oversized_segments() {
+            self.grow_segments_on_demand()?;
+        }
         self.record_end_if_concurrent();
         if self.stage.groups.is_empty() && (self.unmarked || self.cleaning_is_due()) {
             self.stage_group(0)?;

@@ -255,3 +255,29 @@ fn segments_on_demand_follow_the_live_records_and_take_a_larger_record() {
     }
     assert_eq!(largest(), 16 << 20);
 }
+
+#[test]
+fn segments_on_demand_shrink_after_a_burst_and_keep_the_live_records() {
+    let disk = SimulatedDisk::new(1);
+    let mut log = Log::with_disk(disk.clone(), Config::default()).unwrap();
+    log.grow_segments_on_demand().unwrap();
+    for index in 1..=56 {
+        log.append(A, index, &vec![index as u8; 1 << 20]).unwrap();
+        log.commit().unwrap();
+    }
+    assert!(!log.can_shrink(), "the records are live");
+    log.remove_prefix(A, 52).unwrap();
+    log.commit().unwrap();
+    assert!(disk.used() >= 48 << 20, "{} bytes", disk.used());
+
+    for _ in 0..2 {
+        assert!(log.can_shrink());
+        log.maintain().unwrap();
+    }
+    assert!(!log.can_shrink());
+    assert!(disk.used() <= 17 << 20, "{} bytes", disk.used());
+    drop(log);
+    let log = Log::with_disk(disk, Config::default()).unwrap();
+    let records = log.read(A, 0, u64::MAX, usize::MAX).unwrap();
+    assert_eq!(Vec::from_iter(records.iter().map(|(_, payload)| payload[0])), [52, 53, 54, 55, 56]);
+}

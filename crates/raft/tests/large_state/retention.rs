@@ -3,10 +3,12 @@
 #![expect(clippy::unwrap_used, reason = "a test helper panics as its test would")]
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_raft::state_machine::{Bytes, Checkpoint, DiskStateMachine, OnDisk, SnapshotWriter};
-use quorate_raft::{ApplyContext, Config, Node};
+use quorate_raft::{ApplyContext, Config, Draws, Log, MemoryHub, Node};
+use quorate_wal::SimulatedDisk;
 use tokio::time::sleep;
 
 use crate::group::Group;
@@ -131,6 +133,34 @@ async fn a_configured_retention_also_holds_while_a_member_is_absent() {
         assert!(kept(&group[1]) <= 10_000 && kept(&group[2]) <= 10_000);
         assert_eq!(snapshots_to_catch_up(&group).await, 1);
     }
+}
+
+#[tokio::test(start_paused = true)]
+#[cfg_attr(debug_assertions, ignore = "slow")]
+async fn the_files_of_a_log_shrink_after_a_burst_while_writes_go_on() {
+    let disk = SimulatedDisk::new(1);
+    // On a simulated disk, only a log that heals does background work.
+    let log = Log::with_disk_healing(disk.clone(), quorate_wal::Config::default()).unwrap();
+    let log = log.with_growing_segments().unwrap();
+    let mut config = Config::new(1).bootstrap([1]);
+    // The log grows to 64 MiB, as it does in a burst that outruns the database's flushes.
+    config.snapshot_keep_bytes = Some(4 << 20);
+    let links = Arc::new(MemoryHub::new().links(1));
+    let draws = Draws { boot: 1.into(), seed: 1 };
+    let node = Node::start_with(config, log, counter(42_000), links, draws).await.unwrap();
+    for _ in 0..130 {
+        node.propose(vec![0; 512 << 10]).await.unwrap();
+    }
+    for second in 0..20 {
+        if second == 10 {
+            assert!(disk.used() >= 48 << 20, "the next burst may be near: {} bytes", disk.used());
+        }
+        for _ in 0..10 {
+            node.propose("small").await.unwrap();
+            sleep(Duration::from_millis(100)).await;
+        }
+    }
+    assert!(disk.used() <= 21 << 20, "{} bytes", disk.used());
 }
 
 const WRITES: u64 = 35_000;

@@ -1,4 +1,4 @@
-//! The background work on a WAL: the durability marker, the scrub, and the decision to replace it.
+//! The background work on a WAL: the durability marker, shrinking, the scrub, and the decision to replace it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -26,6 +26,8 @@ struct Work<D: Disk> {
     now: Duration,
     /// The last written group at the previous tick.
     written: u64,
+    /// Since when the segments have been larger than the log needs.
+    oversized_since: Option<Duration>,
     pass: Option<Pass<D>>,
     next_pass: Option<Duration>,
     /// What the scrub has found in the segments. It ends when they are retired.
@@ -55,6 +57,7 @@ impl<D: Disk> Maintainer<D> {
             device,
             now: Duration::ZERO,
             written: 0,
+            oversized_since: None,
             pass: None,
             next_pass: None,
             scrubbed: None,
@@ -80,6 +83,7 @@ impl<D: Disk> Maintenance for Maintainer<D> {
         let Some(work) = work.as_mut() else { return findings };
         work.now += TICK;
         work.mark_if_idle();
+        work.shrink_if_oversized();
         match scrub_interval.map_or(Ok(()), |interval| work.scrub(interval)) {
             Err(error) if error.is_corruption() => work.classify(&error, &mut findings),
             result => findings.skipped = result.err().map(|error| error.to_string()),
@@ -128,6 +132,18 @@ impl<D: Disk> Work<D> {
                 // A failure stops the WAL, which the next check reports.
                 let _ = if self.scrubbed.is_some() { wal.maintain() } else { wal.mark() };
                 wal.record_end();
+            }
+        }
+    }
+
+    /// Gives back the space that a burst has taken. A busy log is short after each compaction, and must not shrink each time.
+    fn shrink_if_oversized(&mut self) {
+        if let Ok(Ok(wal)) = self.device.wal.try_lock().as_deref_mut() {
+            if !wal.can_shrink() {
+                self.oversized_since = None;
+            } else if self.now - *self.oversized_since.get_or_insert(self.now) >= SHRINK_AFTER {
+                // A failure stops the WAL, which the next check reports. On a full disk, the large files stay.
+                let _ = wal.maintain();
             }
         }
     }
@@ -209,3 +225,5 @@ impl<D: Disk> Work<D> {
 
 /// With four ticks a second, this is 4 MiB/s.
 const STEP_BYTES: usize = 1 << 20;
+/// How long the log must stay small before its segments shrink.
+const SHRINK_AFTER: Duration = Duration::from_secs(15);
