@@ -1,3 +1,5 @@
+use std::time::Duration;
+
 use quorate_raft::error::Misconfiguration;
 use quorate_raft::seed::Doubt;
 use quorate_raft::{Change, Event, Handle, Memory, Seed};
@@ -17,6 +19,25 @@ async fn processes_form_one_cluster_in_any_order() {
         }
         cluster.expect(0, &[1, 2, 3], &[]).await;
         assert!(cluster.nodes.values().all(|node| node.doubt().is_none() && node.health().is_ok()));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_first_start_takes_little_more_than_the_bootstrap_wait() {
+    for stagger in [Duration::ZERO, Duration::from_millis(7), Duration::from_millis(400)] {
+        for order in [[1, 2, 3], [3, 2, 1]] {
+            let mut cluster = SeededGroup::listing(1..=3);
+            for node in order {
+                sleep(stagger).await;
+                cluster.start([node]).await;
+            }
+            sleep(Duration::from_millis(2490)).await;
+            assert_eq!(cluster.leader(), None, "the last node still listens for another cluster");
+            sleep(Duration::from_millis(160)).await;
+            for node in cluster.nodes.values() {
+                assert!(node.health().is_ok(), "{stagger:?}, {order:?}: {:?}", node.health());
+            }
+        }
     }
 }
 

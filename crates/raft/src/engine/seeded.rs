@@ -84,6 +84,7 @@ impl Engine {
         if state.config.bootstrap != list {
             state.config.bootstrap = list;
             state.set_role(Role::Follower);
+            self.consensus.election.initial_members_changed(state);
         }
         state.dirty = true;
     }

@@ -20,6 +20,17 @@ pub(crate) fn is_allowed(state: &State) -> bool {
     configured && state.log.last() == 0 && !state.identity().joining
 }
 
+/// With a seed: whether this node starts the first election. That needs all votes, so two candidates would both lose. The group's ID
+/// chooses among the initial members, which spreads the leaders of several groups.
+pub(super) fn is_first_candidate(state: &State) -> bool {
+    if state.config.seed.is_none() || state.term() > 0 || !is_allowed(state) {
+        return false;
+    }
+    let members = state.config.initial_members();
+    let position = state.config.group.checked_rem(members.len() as u64);
+    position.is_some_and(|position| members[position as usize] == state.node())
+}
+
 /// An empty node that has seen a durable log never bootstraps.
 pub(crate) fn note_existing_cluster(state: &mut State, header: &Header) {
     if state.log.last() == 0 && header.log == LogState::Durable {

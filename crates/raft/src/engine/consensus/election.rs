@@ -118,6 +118,12 @@ impl Election {
         self.deadline = random_deadline(state);
     }
 
+    /// A seed has given this empty node another list. One node campaigns at once, and the others leave it an election timeout.
+    #[cfg(feature = "driver")]
+    pub(crate) fn initial_members_changed(&mut self, state: &mut State) {
+        self.deadline = if campaigns_at_once(state) { state.now } else { random_deadline(state) };
+    }
+
     pub(crate) fn leader_heard(&mut self, state: &mut State) {
         self.leader_heard = Some(state.now);
         self.reset_timer(state);
@@ -340,10 +346,11 @@ impl Election {
 /// Whether this node was chosen to lead a group that has just been created, and so waits for no election timeout.
 fn campaigns_at_once(state: &State) -> bool {
     let config = &state.config;
-    config.campaigns_first
-        && config.pre_vote
+    let is_chosen = config.campaigns_first
         && state.term() == 1
-        && state.now.since(state.started) < config.election_timeout_max
+        && state.now.since(state.started) < config.election_timeout_max;
+    // Without PreVote, each early attempt would start a term.
+    config.pre_vote && (is_chosen || bootstrap::is_first_candidate(state))
 }
 
 fn random_deadline(state: &mut State) -> Time {

@@ -15,7 +15,7 @@ use quorate_core::wire::Error as WireError;
 use quorate_core::{Fingerprint, NodeId};
 use quorate_driver::seed::{self, Answer, Findings, Listed, Obstacle};
 use quorate_transport::{CallError, Lane, Message, StatusCode};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep_until};
 
 use super::introduction::Introduction;
 use super::{LEADER_SEARCH, SeedRequest, SeedState, Task};
@@ -38,6 +38,7 @@ impl Task {
         // The nodes that the latest search has found behind the seed.
         let mut found = Vec::new();
         loop {
+            let began = Instant::now();
             let Overview { status, address, members, .. } = self.overview().await?;
             let is_ready = status.availability == Availability::Ready;
             let has_reported = self.report_to_leader(&status).await;
@@ -58,7 +59,12 @@ impl Task {
             }
             let is_urgent = members.contains(&self.config.node) && !self.lists_member(&found, &members);
             let intervals = if is_urgent { 1 } else { (searches / QUICK_SEARCHES).clamp(1, 5) };
-            sleep(self.seed.interval * intervals).await;
+            let mut next_search = Instant::now() + self.seed.interval * intervals;
+            // An empty node may form the cluster as soon as it has listened for long enough, but only after another search.
+            if status.last.index == 0 && began < listens_until {
+                next_search = next_search.min(listens_until);
+            }
+            sleep_until(next_search).await;
         }
     }
 
@@ -200,7 +206,7 @@ impl Task {
         let has_leader = overview.status.leader.is_some()
             || findings.nodes().any(|(_, theirs)| is_led(theirs))
             || state.recent(self.seed.interval).any(|(_, theirs)| theirs.failure.is_none() && is_led(theirs));
-        let SeedState { own, foreign, is_leaving, without_group, .. } = state;
+        let SeedState { own, foreign, is_leaving, without_group, was_voter, .. } = state;
         // The leader can add only a node that knows its own address.
         let not_added = |member| match own.address.is_empty() {
             _ if *is_leaving => Doubt::Left,
@@ -239,6 +245,8 @@ impl Task {
                 }
             }
         };
+        // An initial member needs no decision of the autopilot to keep the vote that it starts with.
+        *was_voter |= matches!(formation, Formation::With(_));
         own.view = if let Formation::With(members) = &formation { view(members) } else { 0 };
         self.send(SeedRequest::Form(formation));
         doubt
