@@ -195,6 +195,8 @@ pub struct Config {
     /// The most appends or snapshot chunks in flight to one follower. Default 64.
     pub inflight_messages_max: usize,
     /// The most bytes of entries or of a snapshot in flight to one follower. Default 8 MiB.
+    ///
+    /// It also bounds this node's proposals that are in the log and not yet applied, but not below 1 MiB. Further ones wait on the node.
     pub inflight_bytes_max: usize,
     /// The most bytes in the cache of recent entries. Older entries are read from storage. A `Node` caches an entry
     /// only until it is applied and, on a leader, replicated to all members. Default 16 MiB.
