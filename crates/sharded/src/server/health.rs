@@ -20,6 +20,8 @@ impl Shared {
         }
         let lost = || self.without_vote(&view).find(|(it, _)| !view.has_majority(it));
         if let Some((range, _)) = self.metadata.status().has_damaged_log.then(lost).flatten() {
+            // The range's own text has keys, and a reason is shown without authentication.
+            let range = range.id();
             return Err(Unhealthy::new(format!(
                 "the corrupt log cannot heal until {range} has a majority or is recovered"
             )));
