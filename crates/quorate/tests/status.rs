@@ -1,6 +1,8 @@
 //! The status of the whole cluster. The life-cycle test checks its verdict in each event.
 
+mod events;
 mod page;
+mod remedies;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -180,6 +182,7 @@ async fn an_earlier_release_is_shown_as_such_and_gets_one_query_a_second_from_ma
     let network = MemoryNetwork::new(ClusterId::from_name("test").unwrap());
     let earlier = Arc::new(EarlierRelease::default());
     let mut registrations = Vec::new();
+    let mut stores = Vec::new();
     let mut nodes = Vec::new();
     for id in 1..=3 {
         let transport: Arc<dyn Transport> = Arc::new(network.join_at(NodeId::new(id), &id.to_string()));
@@ -191,7 +194,7 @@ async fn an_earlier_release_is_shown_as_such_and_gets_one_query_a_second_from_ma
         config.node = Some(NodeId::new(id));
         let node =
             Cluster::start_with(config, async |_, _| Ok::<_, std::io::Error>(transport)).await.unwrap();
-        node.kv("kv").await.unwrap();
+        stores.push(node.kv("kv").await.unwrap());
         nodes.push(node);
     }
     let mixed = until(&nodes[0], |it| it["state"] == "healthy").await;
@@ -213,4 +216,13 @@ async fn an_earlier_release_is_shown_as_such_and_gets_one_query_a_second_from_ma
     join_all((0..50).map(view)).await;
     let queries = earlier.0.load(Ordering::Relaxed);
     assert!((5..=7).contains(&queries), "{queries}");
+
+    // Only a leader knows whether the earlier release keeps up.
+    stores[0].node().transfer_leadership(NodeId::new(1)).await.unwrap();
+    until(&nodes[0], |it| column(&it["nodes"], "safe_to_stop") == json!([true, true, true])).await;
+    stores[0].node().transfer_leadership(NodeId::new(3)).await.unwrap();
+    let unmeasured = until(&nodes[0], |it| it["state"] == "healthy").await;
+    assert_eq!(column(&unmeasured["nodes"], "safe_to_stop"), json!([null, null, null]));
 }
+
+const SECOND: Duration = Duration::from_secs(1);

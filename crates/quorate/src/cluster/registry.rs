@@ -9,7 +9,7 @@ use quorate_core::InvalidConfig;
 use quorate_driver::handle::{Stop, Unhealthy, UnsafeToStop};
 use quorate_raft::client::ServiceNames;
 use quorate_transport::Transport;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::Error;
 use super::config::group_of;
@@ -52,6 +52,8 @@ struct State {
     /// The services that have had data in the node's directory, except those in `Config::removing`.
     stored: BTreeMap<String, Kind>,
     is_closed: bool,
+    /// The other nodes count this one as stopped until then.
+    reserved_until: Option<Instant>,
     /// Tells a client that has a wrong name which services there are.
     names: Option<ServiceNames>,
 }
@@ -218,6 +220,11 @@ impl Registry {
         self.lock().entries.get(name).is_some_and(Entry::is_required)
     }
 
+    /// As [`Admission::is_stored`].
+    pub(super) fn was_stored(&self, name: &str) -> bool {
+        self.lock().entries.get(name).is_some_and(|entry| entry.admission.is_stored)
+    }
+
     pub(super) fn layouts(&self) -> BTreeMap<String, Layout> {
         self.lock().entries.iter().map(|(name, entry)| (name.clone(), entry.admission.layout)).collect()
     }
@@ -289,7 +296,14 @@ impl Registry {
         for (name, entry) in &entries {
             self.reserve(name, entry, time).await?;
         }
+        let end = Instant::now() + time.min(RESERVATION_MAX);
+        let mut state = self.lock();
+        state.reserved_until = state.reserved_until.max(Some(end));
         Ok(())
+    }
+
+    pub(super) fn has_reserved_stop(&self) -> bool {
+        self.lock().reserved_until.is_some_and(|end| Instant::now() < end)
     }
 
     async fn reserve(&self, name: &str, entry: &Entry, time: Duration) -> Result<(), UnsafeToStop> {
@@ -378,6 +392,8 @@ impl Drop for Slot<'_> {
 
 /// It fits into the 10 s that a supervisor should allow beyond `stop_timeout`.
 pub(super) const DRAIN_MAX: Duration = Duration::from_secs(5);
+/// It keeps a huge argument from overflowing a deadline.
+const RESERVATION_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 const NO_SERVICE: &str = "no service has been started";
 const NO_REQUIRED_SERVICE: &str = "no service has been started, except for those in `adding` and `removing`";
 const STARTING: &str = "it is starting";

@@ -33,6 +33,8 @@ pub(super) struct Service<'a> {
     pub(super) copies: usize,
     pub(super) serves: bool,
     pub(super) fault_tolerance: usize,
+    /// Whether `fault_tolerance` counts on a node of an earlier release, of which no report says that it keeps up.
+    is_tolerance_assumed: bool,
 }
 
 impl<'a> Assessment<'a> {
@@ -80,10 +82,24 @@ impl<'a> Assessment<'a> {
             .expect("each member and each node that answers is listed")
     }
 
-    /// It follows from the reports alone. A node's own stop check also tests the other nodes' disks and connections.
-    pub(super) fn is_safe_to_stop(&self, id: u64) -> bool {
-        self.required()
-            .all(|service| service.fault_tolerance > 0 || (service.serves && !service.has_voter(id)))
+    /// It follows from the reports alone, and is `None` if they do not tell. A node's own stop check also tests the other nodes'
+    /// disks and connections.
+    pub(super) fn is_safe_to_stop(&self, node: &Node<'_>) -> Option<bool> {
+        // The fault tolerance has already counted a stopping node as failed.
+        if !node.state.answers() || node.state == NodeState::Stopping {
+            return None;
+        }
+        // A node that is not ready may be getting a vote or a replica that no list has yet.
+        let mut answer = if node.state == NodeState::NotReady { None } else { Some(true) };
+        for service in self.required().filter(|service| !service.serves || service.has_voter(node.id)) {
+            if service.fault_tolerance == 0 {
+                return Some(false);
+            }
+            if service.is_tolerance_assumed {
+                answer = None;
+            }
+        }
+        answer
     }
 }
 
@@ -106,15 +122,18 @@ impl<'a> Service<'a> {
         let newest = replicas
             .filter(|replica| !replica.members.is_empty())
             .max_by_key(|replica| (replica.has_majority, replica.members_version, replica.is_leader));
+        // An added service forms once the last node has it, so the deploy is not over before then.
+        let is_added_everywhere = survey.peers.keys().all(|id| reports.get(id).is_some_and(|it| it.is_added));
         let mut service = Self {
             name: &first.name,
             kind: &first.kind,
-            is_required: reports.values().any(|report| report.is_required),
+            is_required: is_added_everywhere || reports.values().any(|report| report.is_required),
             reports,
             members: newest.map_or(&[], |replica| &replica.members),
             copies: newest.map_or(0, |replica| replica.copies),
             serves: false,
             fault_tolerance: 0,
+            is_tolerance_assumed: false,
         };
 
         let peer = |id: u64| survey.peers.get(&id);
@@ -132,8 +151,11 @@ impl<'a> Service<'a> {
             let failed = service.voters().filter(|id| !works(*id)).count();
             let counted = service.full_tolerance().saturating_sub(failed);
             let healthy = service.replicas().filter(|(id, _)| service.is_healthy_on(*id));
-            let measured = healthy.filter_map(|(_, replica)| replica.fault_tolerance);
-            service.fault_tolerance = measured.fold(counted, usize::min);
+            let measured = healthy.filter_map(|(_, replica)| replica.fault_tolerance).min();
+            service.fault_tolerance = measured.map_or(counted, |measured| measured.min(counted));
+            let cannot_report = |id: u64| peer(id).is_some_and(|it| matches!(it.answer, Answer::Unsupported));
+            let has_unknown_voter = service.voters().any(cannot_report);
+            service.is_tolerance_assumed = has_unknown_voter && measured.is_none();
         }
         service
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::SystemTime;
 
-use quorate_raft::client::operator::report::{JobReport, JobResult};
+use quorate_raft::client::operator::report::JobResult;
 use quorate_raft::client::operator::status::{
     ClusterStatus, Finding, JobStatus, NodeState, NodeStatus, ReplicaStatus, ServiceStatus, State, WorkStatus,
 };
@@ -34,7 +34,8 @@ pub(super) fn of(survey: &Survey) -> ClusterStatus {
         services: assessment.services.iter().map(|it| service(&assessment, it)).collect(),
         work: assessment.services.iter().flat_map(work).collect(),
         jobs: jobs(survey),
-        backup_age_seconds: job_reports(survey)
+        backup_age_seconds: survey
+            .jobs()
             .filter(|job| job.is_backup)
             .filter_map(|job| job.success_age_seconds)
             .min(),
@@ -78,7 +79,7 @@ fn node(assessment: &Assessment<'_>, node: &Node<'_>) -> NodeStatus {
         uptime_seconds: report.map(|report| report.uptime_seconds),
         disk_used_bytes: report.and_then(|report| report.disk_used_bytes),
         disk_free_bytes: report.and_then(|report| report.disk_free_bytes),
-        safe_to_stop: node.state.answers().then(|| assessment.is_safe_to_stop(node.id)),
+        safe_to_stop: assessment.is_safe_to_stop(node),
     }
 }
 
@@ -135,10 +136,6 @@ fn work(service: &Service<'_>) -> Vec<WorkStatus> {
     all
 }
 
-fn job_reports(survey: &Survey) -> impl Iterator<Item = &JobReport> {
-    survey.reports().flat_map(|(_, report)| &report.jobs)
-}
-
 fn jobs(survey: &Survey) -> Vec<JobStatus> {
     let mut jobs = BTreeMap::new();
     for (id, node) in survey.reports() {
@@ -152,7 +149,7 @@ fn jobs(survey: &Survey) -> Vec<JobStatus> {
             if report.is_held {
                 job.node = Some(id.to_string());
             }
-            job.result = job.result.min(report.result);
+            job.result = job.result.min(survey.result_of(report));
             job.success_age_seconds =
                 job.success_age_seconds.into_iter().chain(report.success_age_seconds).min();
         }

@@ -25,6 +25,8 @@ pub(in crate::cluster) struct Reporter {
     registry: Arc<Registry>,
     #[cfg_attr(not(feature = "kv-redb"), expect(dead_code, reason = "jobs need a store"))]
     handles: Arc<Handles>,
+    #[cfg(feature = "kv-redb")]
+    failed_runs: super::jobs::FailedRuns,
     lifecycle: Lifecycle,
     address: Option<String>,
     started: Instant,
@@ -55,6 +57,8 @@ impl Reporter {
             config,
             registry,
             handles,
+            #[cfg(feature = "kv-redb")]
+            failed_runs: super::jobs::FailedRuns::default(),
             lifecycle,
             address,
             started,
@@ -63,8 +67,10 @@ impl Reporter {
         }
     }
 
-    /// Notes the end of each service's start or restore.
+    /// Notes the end of each service's start or restore, and the jobs' failures.
     pub(in crate::cluster) fn observe(&self, status: &Status) {
+        #[cfg(feature = "kv-redb")]
+        self.failed_runs.observe(&self.handles);
         let mut were_healthy = self.were_healthy.lock().unwrap_or_else(PoisonError::into_inner);
         for service in &status.services {
             if service.health.is_ok() && !were_healthy.contains(&service.name) {
@@ -89,10 +95,10 @@ impl Reporter {
             uptime_seconds: self.started.elapsed().as_secs(),
             disk_used_bytes: disk.used_bytes,
             disk_free_bytes: disk.free_bytes,
-            is_stopping: self.lifecycle.is_stopping(),
+            is_stopping: self.lifecycle.is_stopping() || self.registry.has_reserved_stop(),
             services,
             #[cfg(feature = "kv-redb")]
-            jobs: super::jobs::reports(&self.handles, self.config.wall_clock.now()),
+            jobs: super::jobs::reports(&self.handles, &self.failed_runs, self.config.wall_clock.now()),
             #[cfg(not(feature = "kv-redb"))]
             jobs: Vec::new(),
         }
@@ -110,13 +116,15 @@ impl Reporter {
         };
         let was_healthy = self.were_healthy.lock().unwrap_or_else(PoisonError::into_inner).contains(&name);
         if let (Some(replica), false) = (&mut replica, was_healthy) {
+            let awaits_restore = self.config.await_restore && !self.registry.was_stored(&name);
             replica.fault = match replica.fault {
-                None | Some(Fault::CatchingUp) if self.config.await_restore => Some(Fault::Restoring),
+                None | Some(Fault::CatchingUp) if awaits_restore => Some(Fault::Restoring),
                 None => Some(Fault::Rejoining),
                 fault => fault,
             };
         }
-        ServiceReport { name, kind, is_required, problem, replica }
+        let is_added = self.config.adding.contains(&name) && !self.config.removing.contains(&name);
+        ServiceReport { name, kind, is_required, problem, replica, is_added }
     }
 
     async fn disk(&self) -> Disk {

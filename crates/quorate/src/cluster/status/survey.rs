@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use futures_util::future::{join, join_all};
 use quorate_core::NodeId;
 use quorate_raft::Seed;
-use quorate_raft::client::operator::report::{MemberReport, NodeReport};
+use quorate_raft::client::operator::report::{JobReport, JobResult, MemberReport, NodeReport};
 use quorate_raft::client::operator::{PROTOCOL, Request, decode, encode};
 use quorate_transport::{CallError, Message, StatusCode, Transport};
 use tokio::time::{Instant, timeout};
@@ -89,6 +89,20 @@ impl Survey {
 
     pub(super) fn reports(&self) -> impl Iterator<Item = (u64, &NodeReport)> {
         self.peers.iter().filter_map(|(id, peer)| Some((*id, peer.report()?)))
+    }
+
+    pub(super) fn jobs(&self) -> impl Iterator<Item = &JobReport> {
+        self.reports().flat_map(|(_, report)| &report.jobs)
+    }
+
+    /// A job's result on one node. A failure counts until that run has succeeded, which may happen on another node.
+    pub(super) fn result_of(&self, job: &JobReport) -> JobResult {
+        let same_job = self.jobs().filter(|other| other.name == job.name);
+        let succeeded = same_job.filter_map(|other| other.succeeded_run).max();
+        match succeeded {
+            Some(number) if job.failed_run == Some(number.saturating_add(1)) => JobResult::Failed,
+            _ => job.result,
+        }
     }
 
     /// Each entry of each member list.

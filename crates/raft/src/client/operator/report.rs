@@ -30,6 +30,10 @@ pub struct JobReport {
     pub result: JobResult,
     /// How long ago the last successful run began, if this node knows of one.
     pub success_age_seconds: Option<u64>,
+    /// The number of that run.
+    pub succeeded_run: Option<u64>,
+    /// The number of the last run that has failed on this node, after an earlier one had succeeded.
+    pub failed_run: Option<u64>,
 }
 
 /// From the worst to the least telling. Of the results on several nodes, the first counts.
@@ -58,6 +62,8 @@ pub struct ServiceReport {
     pub problem: Option<String>,
     /// `None` while the service starts, or if it has not answered in time.
     pub replica: Option<ReplicaReport>,
+    /// Whether the node's setting `adding` lists it, and `removing` does not.
+    pub is_added: bool,
 }
 
 /// A node's part of a running service.

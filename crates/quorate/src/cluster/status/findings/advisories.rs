@@ -12,21 +12,23 @@ use crate::cluster::status::assessment::{Assessment, Node, Service};
 pub(super) fn of(assessment: &Assessment<'_>) -> Vec<Draft> {
     let mut drafts = Vec::from_iter(assessment.nodes.iter().filter_map(full_disk));
     for service in &assessment.services {
-        let found = [full_store(service), pending_version(assessment, service), changing(service)];
+        let found = [
+            full_store(service),
+            differing_versions(assessment, service),
+            pending_version(assessment, service),
+            changing(service),
+        ];
         drafts.extend(found.into_iter().flatten().map(|draft| draft.of(service.name)));
     }
-    drafts.extend(assessment.nodes.iter().flat_map(failing_jobs));
+    drafts.extend(assessment.nodes.iter().flat_map(|node| failing_jobs(assessment, node)));
     drafts.extend(slow_network(assessment));
     drafts.extend(earlier_release(assessment));
     if let Some(values) = differences(assessment, |node| Some(node.report?.size)) {
         let next_step = "Restart the nodes with the same `size`, one at a time.";
         drafts.push(Draft::warning(Cause::SizeDiffers, format!("`size` is {values}"), next_step));
     }
-    let releases = differences(assessment, |node| Some(node.report?.release.clone()));
-    let versions = differences(assessment, |node| node.application_version());
-    let releases = releases.map(|values| format!("the release of quorate is {values}"));
-    let versions = versions.map(|values| format!("the application version is {values}"));
-    for summary in [versions, releases].into_iter().flatten() {
+    if let Some(values) = differences(assessment, |node| Some(node.report?.release.clone())) {
+        let summary = format!("the release of quorate is {values}");
         drafts.push(Draft::warning(Cause::VersionsDiffer, summary, FINISH_UPGRADE));
     }
     drafts
@@ -58,10 +60,19 @@ fn full_store(service: &Service<'_>) -> Option<Draft> {
     })
 }
 
+fn declared_version(service: &Service<'_>, node: &Node<'_>) -> Option<u32> {
+    service.reports.get(&node.id)?.replica.as_ref()?.declared_version
+}
+
+fn differing_versions(assessment: &Assessment<'_>, service: &Service<'_>) -> Option<Draft> {
+    let values = differences(assessment, |node| declared_version(service, node))?;
+    let summary = format!("the application version of {SERVICES} is {values}");
+    Some(Draft::warning(Cause::VersionsDiffer, summary, FINISH_UPGRADE))
+}
+
 fn pending_version(assessment: &Assessment<'_>, service: &Service<'_>) -> Option<Draft> {
-    let declared = |node: &Node<'_>| service.reports.get(&node.id)?.replica.as_ref()?.declared_version;
     // `None` is the least, so a node that has not reported leaves the question open.
-    let version = assessment.nodes.iter().map(declared).min()??;
+    let version = assessment.nodes.iter().map(|node| declared_version(service, node)).min()??;
     (version > service.committed_version()?).then(|| {
         let name = service.name;
         let summary = format!("all nodes have version {version} of `{name}`, which is not committed yet");
@@ -82,9 +93,9 @@ fn changing(service: &Service<'_>) -> Option<Draft> {
     })
 }
 
-fn failing_jobs(node: &Node<'_>) -> Vec<Draft> {
+fn failing_jobs(assessment: &Assessment<'_>, node: &Node<'_>) -> Vec<Draft> {
     let failing = |job: &JobReport| {
-        let problem = match job.result {
+        let problem = match assessment.survey.result_of(job) {
             JobResult::Failed => "has failed",
             JobResult::Overdue => "is overdue",
             JobResult::Warning => "has reported a problem",
@@ -132,7 +143,7 @@ fn earlier_release(assessment: &Assessment<'_>) -> Option<Draft> {
 /// Such as `1 on node a:1, and 3 on nodes b:1 and c:1`, if the nodes have different values.
 fn differences<T: Ord + Display>(
     assessment: &Assessment<'_>,
-    value: fn(&Node<'_>) -> Option<T>,
+    value: impl Fn(&Node<'_>) -> Option<T>,
 ) -> Option<String> {
     let mut by_value = BTreeMap::<T, Vec<u64>>::new();
     for node in &assessment.nodes {

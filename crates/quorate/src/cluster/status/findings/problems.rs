@@ -70,10 +70,17 @@ fn of_node(assessment: &Assessment<'_>, node: &Node<'_>) -> Option<Draft> {
     Some(draft.on([id]))
 }
 
-/// Why a service cannot answer calls.
+/// Why a service cannot answer all calls.
 fn outage(assessment: &Assessment<'_>, service: &Service<'_>) -> Option<Draft> {
+    let fatal_count = service.copies - service.copies / 2;
+    let silent = Vec::from_iter(service.voters().filter(|id| !assessment.node(*id).state.answers()));
     if service.serves {
-        return None;
+        // A service with more members than copies keeps serving the keys that are on other nodes.
+        return (silent.len() >= fatal_count).then(|| {
+            let nodes = name_nodes(assessment, &silent);
+            let summary = format!("some keys of {SERVICES} may have no majority without {nodes}");
+            Draft::problem(Cause::NoMajority, summary, start_again(&nodes)).on(silent)
+        });
     }
     let is_restoring =
         |id: u64, fault: Option<Fault>| fault == Some(Fault::Restoring) && !service.is_healthy_on(id);
@@ -81,6 +88,10 @@ fn outage(assessment: &Assessment<'_>, service: &Service<'_>) -> Option<Draft> {
         return Some(restoring());
     }
     if service.members.is_empty() {
+        // The node that has not started the service is the cause, and has a finding of its own.
+        if service.replicas().count() < assessment.survey.reports().count() {
+            return None;
+        }
         let summary = format!("no node that answers has joined {SERVICES}");
         let next_step = "Start all nodes in the seed. Each node's reason says what it waits for.";
         return Some(Draft::problem(Cause::Forming, summary, next_step));
@@ -89,9 +100,8 @@ fn outage(assessment: &Assessment<'_>, service: &Service<'_>) -> Option<Draft> {
     let is_empty = |id: u64| service.replicas().any(|(other, it)| other == id && it.members.is_empty());
     let is_lost = |id: &u64| assessment.node(*id).state == NodeState::Replaced || is_empty(*id);
     let lost = Vec::from_iter(service.voters().filter(is_lost));
-    let is_missing = |id: &u64| is_lost(id) || !assessment.node(*id).state.answers();
-    let missing = Vec::from_iter(service.voters().filter(is_missing));
-    let fatal_count = service.copies - service.copies / 2;
+    let stopped = Vec::from_iter(silent.into_iter().filter(|id| !lost.contains(id)));
+    let missing = Vec::from_iter(service.voters().filter(|id| lost.contains(id) || stopped.contains(id)));
     Some(if lost.len() >= fatal_count {
         let nodes = name_nodes(assessment, &lost);
         let summary =
@@ -102,16 +112,20 @@ fn outage(assessment: &Assessment<'_>, service: &Service<'_>) -> Option<Draft> {
     } else if missing.len() >= fatal_count {
         let nodes = name_nodes(assessment, &missing);
         let summary = format!("there is no majority for {SERVICES} without {nodes}");
-        let next_step = format!(
-            "Start {nodes} on the same disks, or repair the network. Only if the disks are lost, follow \"Recover from a lost \
-             majority\" in the runbook."
-        );
+        let next_step = start_again(&name_nodes(assessment, &stopped));
         Draft::problem(Cause::NoMajority, summary, next_step).on(missing)
     } else {
         let summary = format!("enough nodes answer, but they form no working majority for {SERVICES}");
         let next_step = "Wait a few seconds for an election. If this lasts, follow each node's reason.";
         Draft::problem(Cause::NoLeader, summary, next_step)
     })
+}
+
+fn start_again(nodes: &str) -> String {
+    format!(
+        "Start {nodes} on the same disks, or repair the network. Only if the disks are lost, follow \"Recover from a lost \
+         majority\" in the runbook."
+    )
 }
 
 /// Why a service is unhealthy on one node.
@@ -146,7 +160,7 @@ fn of_replica(service: &Service<'_>, node: &Node<'_>) -> Option<Draft> {
         None => Draft::problem(
             Cause::Starting,
             format!("node {label} has not started {SERVICES}"),
-            "Wait. If this lasts, read that node's reason and its log.",
+            "Wait. If this lasts, check that all nodes in the seed run, and read each node's reason and that node's log.",
         ),
         // The outage is the cause of the rest.
         Some(_) if !service.serves => return None,

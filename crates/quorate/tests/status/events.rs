@@ -1,0 +1,192 @@
+//! The status calls a cluster healthy, and a node safe to stop, only when that is so.
+#![expect(clippy::unwrap_used, reason = "the helpers of a test")]
+
+use quorate::cluster::{Error, Replicated};
+
+use super::*;
+
+pub(super) async fn start_sharded(node: &Cluster) -> Result<(), Error> {
+    node.sharded::<Counters>("shards").await.map(drop)
+}
+
+pub(super) async fn start_leaderless(node: &Cluster) -> Result<(), Error> {
+    node.quorum("users", [("names".into(), Keyspace::LAST_WRITER)]).await.map(drop)
+}
+
+async fn start_each_kind(node: &Cluster) -> Result<(), Error> {
+    node.raft("counter", Counter::<true>::default()).await?;
+    start_sharded(node).await?;
+    start_leaderless(node).await
+}
+
+pub(super) async fn start_one(node: &Cluster) -> Result<(), Error> {
+    node.raft("first", Counter::<true>::default()).await.map(drop)
+}
+
+pub(super) async fn start_two(node: &Cluster) -> Result<(), Error> {
+    start_one(node).await?;
+    node.raft("second", Counter::<true>::default()).await.map(drop)
+}
+
+pub(super) async fn healthy(node: &Cluster) -> Value {
+    until(node, |it| it["state"] == "healthy").await
+}
+
+/// Until the cluster is healthy, the stop check of each node that the status calls safe to stop must agree.
+async fn compare_with_stop_checks(cluster: &TestCluster<()>, viewer: usize) {
+    let end = Instant::now() + 120 * SECOND;
+    loop {
+        let status = status(cluster.node(viewer)).await;
+        for number in cluster.numbers() {
+            let node = cluster.node(number);
+            let mut rows = status["nodes"].as_array().unwrap().iter();
+            if rows.any(|row| row["id"] == node.node_id().to_string() && row["safe_to_stop"] == true) {
+                assert_eq!(node.reserve_stop(Duration::ZERO).await, Ok(()), "node {number}: {status:#}");
+            }
+        }
+        if status["state"] == "healthy" {
+            return;
+        }
+        assert!(Instant::now() < end, "{status:#}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+#[cfg_attr(debug_assertions, ignore = "slow")]
+async fn the_stop_checks_agree_with_the_status_after_each_restart() {
+    let mut cluster = TestCluster::start(3, start_each_kind).await.unwrap();
+    for number in 0..3 {
+        cluster.stop_when_safe(number).await.unwrap();
+        sleep(5 * SECOND).await;
+        cluster.restart(number).await.unwrap();
+        compare_with_stop_checks(&cluster, (number + 1) % 3).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+#[cfg_attr(debug_assertions, ignore = "slow")]
+async fn the_stop_checks_agree_with_the_status_after_a_new_disk() {
+    let mut cluster = TestCluster::start(3, start_each_kind).await.unwrap();
+    cluster.replace_disk(2).await.unwrap();
+    compare_with_stop_checks(&cluster, 0).await;
+    cluster.replace_disk_keeping_id(1).await.unwrap();
+    compare_with_stop_checks(&cluster, 0).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_node_is_safe_to_stop_while_another_has_a_reservation() {
+    let cluster = TestCluster::start(3, start_one).await.unwrap();
+    healthy(cluster.node(0)).await;
+    cluster.node(2).reserve_stop(10 * SECOND).await.unwrap();
+    let reserved = status(cluster.node(0)).await;
+    assert!(cluster.node(0).reserve_stop(Duration::ZERO).await.is_err());
+    assert_eq!(column(&reserved["nodes"], "safe_to_stop"), json!([false, false, null]));
+    assert_eq!(column(&reserved["findings"], "cause"), json!(["node_stopping"]));
+    healthy(cluster.node(0)).await;
+}
+
+async fn grow_from_one_node(mut cluster: TestCluster<()>) {
+    cluster.config_mut(0).size = 3;
+    cluster.add_node().await.unwrap();
+    cluster.add_node().await.unwrap();
+    cluster.restart(0).await.unwrap();
+    let grown = until(cluster.node(0), |it| it["state"] == "healthy" && it["nodes"][2].is_object()).await;
+    assert_eq!(grown["fault_tolerance"], 1, "{grown:#}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_growing_sharded_service_is_healthy_only_with_its_new_replicas() {
+    grow_from_one_node(TestCluster::start(1, start_sharded).await.unwrap()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_growing_leaderless_store_is_healthy_only_with_its_new_replicas() {
+    grow_from_one_node(TestCluster::start(1, start_leaderless).await.unwrap()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_added_service_counts_once_all_nodes_run_it() {
+    let mut cluster = TestCluster::start(3, start_one).await.unwrap();
+    for number in 0..3 {
+        healthy(cluster.node(0)).await;
+        let config = cluster.config_mut(number);
+        config.adding = vec!["second".to_owned()];
+        // The operator has forgotten to turn it on.
+        config.may_bootstrap = false;
+        cluster.restart_with(number, start_two).await.unwrap();
+    }
+    cluster.ready().await.unwrap();
+    sleep(10 * SECOND).await;
+    let unformed = status(cluster.node(0)).await;
+    assert_eq!(column(&unformed["findings"], "cause"), json!(["forming"]), "{unformed:#}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_step_of_the_removal_of_a_service_ends_healthy() {
+    let mut cluster = TestCluster::start(3, start_two).await.unwrap();
+    sleep(SECOND).await;
+    for number in 0..3 {
+        cluster.config_mut(number).removing = vec!["second".to_owned()];
+        cluster.restart(number).await.unwrap();
+        healthy(cluster.node(0)).await;
+    }
+    for number in 0..3 {
+        cluster.restart_with(number, start_one).await.unwrap();
+        assert_eq!(healthy(cluster.node(0)).await["fault_tolerance"], 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stopped_spare_leaves_the_voters_safe_to_stop() {
+    let mut cluster = TestCluster::start(3, start_one).await.unwrap();
+    let spare = cluster.add_node().await.unwrap();
+    cluster.ready().await.unwrap();
+    cluster.crash(spare).await;
+    let degraded = until(cluster.node(0), |it| it["state"] == "degraded").await;
+    assert_eq!(column(&degraded["nodes"], "safe_to_stop"), json!([true, true, true, null]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_has_failed_until_a_retry_succeeds_on_any_node() {
+    let cluster = three_stores().await;
+    let attempts = Arc::new(AtomicUsize::new(0));
+    for number in 0..3 {
+        let attempts = Arc::clone(&attempts);
+        let job = Job::every("export", 30 * SECOND, move |_| {
+            let attempt = attempts.fetch_add(1, Ordering::Relaxed);
+            async move {
+                sleep(10 * SECOND).await;
+                if attempt == 1 { Err("the bucket is gone".into()) } else { Ok(()) }
+            }
+        });
+        cluster.node(number).start_job(cluster.app(number), job).unwrap();
+    }
+    while attempts.load(Ordering::Relaxed) < 3 {
+        sleep(SECOND).await;
+    }
+    let retrying = status(cluster.node(0)).await;
+    assert_eq!(retrying["jobs"][0]["result"], "failed");
+    assert_eq!(column(&retrying["findings"], "cause"), json!(["job_failing"]));
+    sleep(11 * SECOND).await;
+    let recovered = status(cluster.node(0)).await;
+    assert_eq!(recovered["jobs"][0]["result"], "ok");
+    assert_eq!(recovered["findings"], json!([]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_age_of_the_backup_outlasts_a_restart() {
+    let backups = Arc::new(tempfile::tempdir().unwrap());
+    let start = async move |node: &Cluster| {
+        let kv = node.kv("kv").await?;
+        node.schedule_backups(&kv, Backups::new(backups.path(), 3600 * SECOND))?;
+        Ok::<_, Error>(kv)
+    };
+    let mut cluster = TestCluster::start(3, start).await.unwrap();
+    until(cluster.node(0), |it| it["backup_age_seconds"].is_u64()).await;
+    sleep(20 * SECOND).await;
+    for number in 0..3 {
+        cluster.stop(number).await;
+    }
+    cluster.start_stopped().await.unwrap();
+    until(cluster.node(0), |it| it["backup_age_seconds"].as_u64() >= Some(19)).await;
+}
