@@ -1,10 +1,12 @@
 //! `reclaim-space`, which has one node at a time return its unused disk space.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Args;
 use quorate_raft::NodeId;
 use quorate_raft::client::ClientError;
+use quorate_raft::client::operator::status::{ClusterStatus, ServiceStatus};
 use quorate_raft::client::operator::{Reclaimed, Request};
 use quorate_transport::CallError;
 use serde_json::json;
@@ -47,7 +49,7 @@ pub(crate) async fn run(arguments: &Arguments, reclaim: &ReclaimArguments) -> Re
         } else {
             let step = Step::from(format!("node {node} is reclaiming space"))
                 .at(number as u64, targets.len() as u64);
-            let work = reclaim_on(&nodes, node, arguments.service(), reclaim.wait);
+            let work = reclaim_on(&nodes, node, &status, arguments.service(), reclaim.wait);
             with_progress(work, async || step.clone()).await.map_err(|error| error.to_string())
         };
         has_failed |= result.is_err();
@@ -70,10 +72,11 @@ pub(crate) async fn run(arguments: &Arguments, reclaim: &ReclaimArguments) -> Re
     })
 }
 
-/// Returns once the node serves again, so that the next node can begin.
+/// Returns once the node serves again what it served `before`, so that the next node can begin.
 async fn reclaim_on(
     nodes: &Nodes<'_>,
     node: NodeId,
+    before: &ClusterStatus,
     service: Option<&str>,
     limit: Duration,
 ) -> Result<Reclaimed, Failure> {
@@ -85,15 +88,7 @@ async fn reclaim_on(
         Err(error @ CallError::Remote(_)) => return Err(nodes::explain(error, node).into()),
         Err(error) => return Err(ClientError::Indeterminate(format!("node {node}: {error}")).into()),
     };
-    let id = node.to_string();
-    let serves = |view: View| {
-        let mut services = view.status.services.iter();
-        services.all(|it| {
-            let is_reclaimed = it.required && service.is_none_or(|name| name == it.name);
-            !is_reclaimed
-                || it.replicas.iter().any(|replica| replica.node == id && replica.healthy == Some(true))
-        })
-    };
+    let serves = |view: View| served_by(node, &view.status).is_superset(&served_by(node, before));
     let until_serving = async {
         while !View::fetch(nodes.connection, nodes.connection.timeout).await.is_ok_and(serves) {
             sleep(RETRY_PAUSE).await;
@@ -103,6 +98,15 @@ async fn reclaim_on(
         .await
         .map_err(|_| "it has reclaimed its space, but is not ready again")?;
     Ok(reclaimed)
+}
+
+/// The required services that are healthy on the node.
+fn served_by(node: NodeId, status: &ClusterStatus) -> BTreeSet<String> {
+    let id = node.to_string();
+    let is_served = |service: &&ServiceStatus| {
+        service.required && service.replicas.iter().any(|it| it.node == id && it.healthy == Some(true))
+    };
+    status.services.iter().filter(is_served).map(|service| service.name.clone()).collect()
 }
 
 const RETRY_PAUSE: Duration = Duration::from_millis(200);

@@ -81,7 +81,8 @@ pub(super) fn recover(path: &Path, files: &[PathBuf], yes: bool) -> Result<Repor
         copies = own.expect("this program reads what it writes").groups;
     }
     let steps = plan(&findings, &copies)?;
-    if files.is_empty() && steps.iter().all(|step| step.action == Action::Nothing) {
+    // A node with only a leaderless store has no step, and goes through the same procedure.
+    if files.is_empty() && !steps.is_empty() && steps.iter().all(|step| step.action == Action::Nothing) {
         let services = service::listing(&findings.log);
         let problem = format!("this node has no copy that needs a recovery{services}");
         return Err(Kind::Refused
@@ -146,8 +147,9 @@ fn plan(findings: &Findings, copies: &[Replication]) -> Result<Vec<Step>, Proble
             copies.iter().filter(|it| it.service.as_ref() == Some(&service) && it.last.index > 0),
         );
         let own = findings.groups.get(&group).filter(|replica| replica.last.index > 0);
-        // A tie goes to a sound copy, and then to the higher ID, so the order of the files does not matter.
-        let latest = copies.iter().copied().max_by_key(|&it| (it.last, it.is_sound(), &it.node));
+        // A tie goes to a sound copy, then to an only voter, and then to the higher ID, so the order of the files does not matter.
+        let latest =
+            copies.iter().copied().max_by_key(|&it| (it.last, it.is_sound(), it.is_only_voter(), &it.node));
         let action =
             choose(own, &copies, latest).map_err(|problem| problem.at(format_args!("`{service}`")))?;
         steps.push(Step {

@@ -1,8 +1,14 @@
 //! `status`, `wait`, `node-id` and `reclaim-space`, and the manifest of a backup.
 
 use std::fs;
+use std::time::Duration;
 
-use super::Deployment;
+use quorate::cluster::{Cluster, Handle};
+use quorate_quorum::Keyspace;
+use serde_json::json;
+use tokio::time::{sleep, timeout};
+
+use super::{Deployment, PATIENCE, USERS};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[cfg_attr(debug_assertions, ignore = "slow")]
@@ -91,6 +97,73 @@ async fn a_backup_has_its_time_and_versions_and_a_missing_file_is_noticed() {
     assert_eq!(found["time"], "2027-01-03T16:05:02Z");
     assert_eq!(found["services"][0]["application_version"], version);
     assert_eq!(found["services"][1]["application_version"], 0, "{found}");
+}
+
+/// Waits until the first node's directory records that each of its services has data.
+async fn until_marked(deployment: &Deployment, markers: &[&str]) {
+    let is_marked =
+        |marker: &&str| deployment.directory.path().join(format!("node0/{marker}.joined")).exists();
+    let marking = async {
+        while !markers.iter().all(is_marked) {
+            sleep(Duration::from_millis(50)).await;
+        }
+    };
+    timeout(PATIENCE, marking).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(debug_assertions, ignore = "slow")]
+async fn a_survivor_with_only_a_leaderless_store_passes_the_recovery() {
+    let deployment = Deployment::new(1);
+    let node = Cluster::start(deployment.config(0)).await.unwrap();
+    node.quorum("users", [(USERS, Keyspace::LAST_WRITER)]).await.unwrap();
+    until_marked(&deployment, &["users.quorum"]).await;
+    node.shutdown().await;
+    assert_eq!(deployment.done("recover node0 --yes").await["services"], json!([]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(debug_assertions, ignore = "slow")]
+async fn space_is_reclaimed_beside_a_service_that_the_program_has_dropped() {
+    let mut deployment = Deployment::new(1);
+    deployment.start(&[0]).await;
+    until_marked(&deployment, &["kv.kv", "locks.kv"]).await;
+    deployment.stop(0).await;
+    let node = Cluster::start(deployment.config(0)).await.unwrap();
+    node.kv("kv").await.unwrap();
+    timeout(PATIENCE, node.ready()).await.unwrap().unwrap();
+    deployment.done("reclaim-space --wait 20s").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(debug_assertions, ignore = "slow")]
+async fn a_recovery_prefers_the_only_voter_to_an_equal_spare_and_refuses_a_stranger() {
+    let mut deployment = Deployment::new(1);
+    deployment.start(&[0]).await;
+    deployment.done("wait").await;
+    until_marked(&deployment, &["kv.kv", "locks.kv", "shards.sharded"]).await;
+    deployment.stop(0).await;
+    let own = deployment.done("verify node0").await;
+    let write = |file: &str, changes: &[(&str, &str)]| {
+        let mut found = own.clone();
+        for group in found["groups"].as_array_mut().unwrap() {
+            for (field, value) in changes {
+                group[*field] = json!(value);
+            }
+        }
+        fs::write(deployment.directory.path().join(file), found.to_string()).unwrap();
+    };
+    write("own.json", &[]);
+    write("stranger.json", &[("node", "5"), ("instance", "00000000000000ff")]);
+    deployment
+        .refused("recover node0 --survivors own.json stranger.json --yes", 1, "different instances")
+        .await;
+    // No ID sorts higher.
+    write("spare.json", &[("node", "9999999999999999999"), ("role", "learner")]);
+    let done = deployment.done("recover node0 --survivors own.json spare.json --yes").await;
+    for service in done["services"].as_array().unwrap() {
+        assert!(service["action"] == "nothing" && service["node"] == own["groups"][0]["node"], "{done}");
+    }
 }
 
 #[tokio::test]
