@@ -16,10 +16,12 @@ fn a_store_reaches_its_limit() {
 
 async fn run(world: &mut World) -> Result {
     let kv = world.cluster.client().kv("kv")?;
-    let usage = kv.usage().await?;
+    let limits = kv.usage().await?.limits;
     world.load.allow_refusal(Some("over its limit"));
-    kv.set_bytes_max(usage.bytes).await?;
-    let grown = kv.put("ballast", [0; 100]).await;
+    // The load's locks come and go. So the ballast alone fills the store, whatever the load deletes.
+    kv.put("ballast", [0; BALLAST_BYTES]).await?;
+    kv.set_bytes_max(BALLAST_BYTES as u64).await?;
+    let grown = kv.put("excess", "").await;
     if !matches!(grown, Err(Error::Full { .. })) {
         return Err(format!("a full store has answered {grown:?}").into());
     }
@@ -27,7 +29,9 @@ async fn run(world: &mut World) -> Result {
     let nodes = world.shuffled_nodes();
     world.roll(nodes, world.release).await?;
     world.run_for(25).await;
-    kv.set_bytes_max(usage.limits.bytes_max).await?;
+    kv.set_bytes_max(limits.bytes_max).await?;
     world.load.allow_refusal(None);
     Ok(())
 }
+
+const BALLAST_BYTES: usize = 4096;
