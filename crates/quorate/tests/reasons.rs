@@ -50,15 +50,37 @@ async fn a_survivor_names_the_silent_voters_and_advises_a_recovery_only_once_the
 
 #[tokio::test(start_paused = true)]
 async fn new_disks_under_the_old_ids_lead_to_the_recovery_too() {
+    assert_empty_nodes_refer_to_the_survivor(&lose_two_disks_for(SETTLING).await);
+
+    // A survivor that still leads sends the new disks its log, from which they learn the voters.
+    let nodes = lose_two_disks_for(Duration::ZERO).await;
+    for number in [1, 2] {
+        assert_names_the_lost_disks(&nodes, number);
+    }
+}
+
+/// The survivor leads at first, and steps down if the `outage` is long.
+async fn lose_two_disks_for(outage: Duration) -> Counters {
     let mut nodes = counters().await;
+    nodes.app(0).transfer_leadership(nodes.node(0).node_id()).await.unwrap();
+    sleep(SETTLING).await;
     nodes.crash(1).await;
     nodes.crash(2).await;
+    sleep(outage).await;
     nodes.replace_disk_keeping_id(1).await.unwrap();
     nodes.replace_disk_keeping_id(2).await.unwrap();
     sleep(SETTLING).await;
-    assert!(reason(&nodes, 0).contains("have lost their storage"), "{}", reason(&nodes, 0));
-    assert!(reason(&nodes, 0).contains("`quorate-admin recover`"), "{}", reason(&nodes, 0));
-    assert_empty_nodes_refer_to_the_survivor(&nodes);
+    assert_names_the_lost_disks(&nodes, 0);
+    nodes
+}
+
+#[track_caller]
+fn assert_names_the_lost_disks(nodes: &Counters, number: usize) {
+    let reason = reason(nodes, number);
+    assert!(
+        reason.contains("have lost their storage") && reason.contains("`quorate-admin recover`"),
+        "{reason}"
+    );
 }
 
 /// An empty node does not know the voters, so it cannot know whether they are lost.
