@@ -15,6 +15,8 @@ mod inbox;
 #[cfg(feature = "transport")]
 #[cfg_attr(docsrs, doc(cfg(feature = "transport")))]
 pub mod network;
+#[doc(hidden)]
+pub mod parallel;
 #[cfg(feature = "transport")]
 #[doc(hidden)]
 pub mod seed;

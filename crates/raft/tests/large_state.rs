@@ -2,6 +2,7 @@
 
 mod flushes;
 mod on_disk;
+mod parallel_reads;
 mod retention;
 
 use std::sync::{Arc, Mutex, mpsc};

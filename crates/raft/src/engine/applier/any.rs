@@ -161,7 +161,7 @@ impl AnyApplier {
 #[cfg(feature = "driver")]
 impl AnyApplier {
     /// The user's state machine, for reads.
-    pub(crate) fn machine(&self) -> &dyn std::any::Any {
+    pub(crate) fn machine(&self) -> &(dyn std::any::Any + Sync) {
         self.machine.state()
     }
 
@@ -202,6 +202,10 @@ impl AnyApplier {
     /// Whether the next apply or read may wait for a disk.
     pub(crate) fn may_block(&mut self) -> bool {
         self.is_on_disk() && self.machine.may_block()
+    }
+
+    pub(crate) fn read_threads(&mut self) -> usize {
+        self.machine.read_threads()
     }
 
     pub(crate) fn scrub(&mut self, bytes: usize) -> Result<bool, ApplyError> {

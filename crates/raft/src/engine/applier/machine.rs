@@ -49,7 +49,7 @@ pub(crate) trait AnyMachine: Send + Sync {
 
     /// The user's state machine, for reads.
     #[cfg(feature = "driver")]
-    fn state(&self) -> &dyn Any;
+    fn state(&self) -> &(dyn Any + Sync);
     /// Applies a batch for a `Node`. `slots` has an item for each command, or is empty if no caller waits on this node.
     #[cfg(feature = "driver")]
     fn apply(
@@ -67,6 +67,8 @@ pub(crate) trait AnyMachine: Send + Sync {
     /// Whether the next apply or read may wait for a disk.
     #[cfg(feature = "driver")]
     fn may_block(&mut self) -> bool;
+    #[cfg(feature = "driver")]
+    fn read_threads(&mut self) -> usize;
     #[cfg(feature = "driver")]
     fn scrub(&mut self, bytes: usize) -> io::Result<bool>;
     #[cfg(feature = "driver")]
@@ -226,7 +228,7 @@ impl<S: StateMachine> AnyMachine for Machine<S> {
     }
 
     #[cfg(feature = "driver")]
-    fn state(&self) -> &dyn Any {
+    fn state(&self) -> &(dyn Any + Sync) {
         &self.inner
     }
 
@@ -259,6 +261,11 @@ impl<S: StateMachine> AnyMachine for Machine<S> {
             Some(disk) => disk.may_block() || !disk.buffers_commits(),
             None => false,
         }
+    }
+
+    #[cfg(feature = "driver")]
+    fn read_threads(&mut self) -> usize {
+        self.inner.as_disk().map_or(1, |disk| disk.read_threads())
     }
 
     #[cfg(feature = "driver")]

@@ -80,6 +80,14 @@ pub trait DiskStateMachine: Send + Sync + 'static {
         true
     }
 
+    /// How many threads may run the reads that are waiting. The default is 1.
+    ///
+    /// Return more while reads wait for the disk, so that their waits overlap. The node starts the threads for each batch of
+    /// reads, which costs more than a read from a cache. It asks only while [`may_block`](Self::may_block) is `true`. This method must not block.
+    fn read_threads(&self) -> usize {
+        1
+    }
+
     /// About how many bytes the state has. The default is `None`.
     ///
     /// With a size below [`snapshot_after_bytes`](crate::Config::snapshot_after_bytes), the node

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_driver::parallel::run_on_threads;
 use tokio::sync::oneshot;
 
 use super::Worker;
@@ -60,13 +61,15 @@ impl Worker {
         }
     }
 
-    /// Runs a read and those queued directly behind it, which share a trip to the blocking pool.
-    async fn read_batch(&mut self, applier: Box<AnyApplier>, first: ReadJob) -> AfterJob {
+    /// Runs a read and those queued directly behind it, which share a trip to the blocking pool. They all see the same
+    /// state, so they can overlap while they wait for a disk.
+    async fn read_batch(&mut self, mut applier: Box<AnyApplier>, first: ReadJob) -> AfterJob {
         let reads = self.take_read_batch(first);
-        let work = |applier: &mut AnyApplier| {
-            for read in reads {
-                read(Ok((applier.machine(), applier.query_context())));
-            }
+        let threads = if self.inline { 1 } else { applier.read_threads() };
+        let work = move |applier: &mut AnyApplier| {
+            let machine = applier.machine();
+            let reads = Vec::from_iter(reads.into_iter().map(|read| (read, applier.query_context())));
+            run_on_threads(threads, reads, |(read, context)| read(Ok((machine, context))));
             applier.check_damage()
         };
         let (applier, _) = self.run_blocking(applier, &mut Vec::new(), work).await?;
