@@ -7,6 +7,7 @@
 //! | `kv/node/lifecycle` | the same node: the time to start a cluster, and the gap in writes when the leader is killed |
 //! | `kv/node/embedded` | the same node, with the calls made on the leader's own `Member` |
 //! | `kv/node/batching` | the same node: plain calls beside batched ones |
+//! | `kv/large` | the same node as it grows to `KEYS` (1,000,000) keys of 1 KiB: rates, the longest put, bytes written, disk space, memory and a restart; takes `TURNS` (5, at least 1), writes an SVG to `PLOT`, and runs only if the filter names it |
 //! | `quorum/put` | a `Cluster`'s leaderless store at `QUORUM` and `ONE`: the rate, the p99 and the longest put, also with one node killed and with one paused |
 //! | `quorum/get` | the same figures for gets, with all nodes up |
 //! | `kv/put`, `kv/get` | writes and linearizable reads of random 256-byte values, by 64 remote clients on one connection, with and without batching |
@@ -33,6 +34,7 @@ mod etcd;
 mod etcd_calls;
 mod failover;
 mod integrity;
+mod large;
 mod load;
 mod node;
 mod ours;
@@ -61,6 +63,7 @@ fn main() {
         None => {
             let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");
             node::run(&runtime);
+            large::run(&runtime);
             quorum::run(&runtime);
             compare(&runtime);
             compare_in_memory(&runtime);

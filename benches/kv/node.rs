@@ -9,7 +9,7 @@ use quorate_kv::Kv;
 use tokio::runtime::Runtime;
 use tokio::time::{Instant, sleep};
 
-pub(crate) use self::processes::{Nodes, ROLE, Service, serve};
+pub(crate) use self::processes::{Nodes, ROLE, Service, disk_mib, serve};
 use crate::Etcd;
 use crate::failover::etcd::Members;
 use crate::failover::{self, Cluster, healthy_leader};

@@ -1,6 +1,7 @@
 //! A client that fails over as etcd's own does. It also retries puts, and resumes its watches all at once.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
@@ -39,6 +40,16 @@ impl Members {
     /// A connection to one member, which does not fail over.
     pub(crate) fn connect_to(&self, member: usize) -> Connection {
         self.connect(0).connections[member].clone()
+    }
+
+    pub(crate) fn directory_of(&self, member: usize) -> PathBuf {
+        self.directory.path().join(format!("n{member}"))
+    }
+
+    /// Sends SIGKILL to all members, and starts them again at once.
+    pub(crate) fn restart_all(&mut self) {
+        self.processes.clear();
+        self.processes.extend((0..3).map(|at| start_member(at, &self.addresses, self.directory.path())));
     }
 }
 

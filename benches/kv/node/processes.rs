@@ -1,5 +1,6 @@
 //! Three processes of the README's node: a `Cluster` with TLS, one store and default settings.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use quorate::cluster::{self, Config};
@@ -65,9 +66,17 @@ impl Nodes {
         (nodes, cluster, member)
     }
 
-    /// The lengths of those files of a node whose names end with `suffix`.
-    pub(super) fn disk_mib(&self, node: usize, suffix: &str) -> f64 {
-        file_bytes(&self.directory.path().join(node.to_string()), suffix) as f64 / f64::from(1 << 20)
+    /// The disk space of those files of a node whose names end with `suffix`.
+    pub(crate) fn disk_mib(&self, node: usize, suffix: &str) -> f64 {
+        disk_mib(&self.directory.path().join(node.to_string()), suffix)
+    }
+
+    /// Sends SIGKILL to all nodes, and starts them again at once.
+    pub(crate) fn restart_all(&mut self) {
+        self.processes = [None, None, None];
+        for node in 0..3 {
+            self.spawn(node);
+        }
     }
 
     fn spawn(&mut self, node: usize) {
@@ -131,6 +140,11 @@ async fn start(node: usize, seed: &str, directory: &Path) -> cluster::Cluster {
     cluster::Cluster::start(config).await.expect("the node starts")
 }
 
+/// It counts the allocated blocks, because redb grows its file sparsely.
+pub(crate) fn disk_mib(directory: &Path, suffix: &str) -> f64 {
+    file_bytes(directory, suffix) as f64 / f64::from(1 << 20)
+}
+
 fn file_bytes(directory: &Path, suffix: &str) -> u64 {
     let mut total = 0;
     for entry in std::fs::read_dir(directory).expect("a node's directory").flatten() {
@@ -139,7 +153,7 @@ fn file_bytes(directory: &Path, suffix: &str) -> u64 {
         if metadata.is_dir() {
             total += file_bytes(&entry.path(), suffix);
         } else if entry.file_name().to_string_lossy().ends_with(suffix) {
-            total += metadata.len();
+            total += metadata.blocks() * 512;
         }
     }
     total
