@@ -13,6 +13,7 @@ mod history;
 mod leases;
 #[cfg(feature = "metrics")]
 mod metrics;
+mod pacing;
 #[cfg(feature = "sharded")]
 pub(crate) mod range;
 mod reads;
@@ -40,14 +41,15 @@ use tokio::sync::{oneshot, watch};
 pub(crate) use self::ages::SAMPLES_PER_AGE;
 use self::damage::Damage;
 pub(crate) use self::leases::Expiry;
+use self::row_key::RowKey;
 use self::rows::Record;
 use self::state::{State, Written};
 use self::tables::{Tables, View};
-use crate::Usage;
 use crate::types::error::Refusal;
 use crate::types::message::{
     BATCH_CALLS_MAX, Command, Event, Reply, StoreCommand, StoreEvent, StoreQuery, StoreReply,
 };
+use crate::{Txn, Usage};
 
 /// Where a [`Member`](crate::Member) keeps its copy of the data. It is the Raft state machine.
 ///
@@ -101,7 +103,7 @@ impl Store {
     /// For a single node: opens or creates a store in a redb file, which can be larger than memory. The call
     /// blocks.
     ///
-    /// `cache_bytes` is the memory to spend on caching. redb gets a quarter of it, because per-thread allocator arenas
+    /// `cache_bytes` is the memory to spend on caching. redb gets an eighth of it, because per-thread allocator arenas
     /// multiply its cache. The file belongs to one Raft log: keep, move and delete them together.
     ///
     /// A file of release 0.1.2 is verified and converted, after which that release refuses it.
@@ -260,6 +262,15 @@ impl Machine {
         }
     }
 
+    /// Version 2 lets the file take format 3. Release 0.1.4 can run neither, so a member can go back until the same moment.
+    fn raise_version(&mut self, versions: &RangeInclusive<u32>) -> io::Result<()> {
+        if versions.contains(&VERSION_2) {
+            self.state.tables.set(rows::VALUE_LOG.into(), Some(Bytes::new()))?;
+            self.state.tables.keep();
+        }
+        Ok(())
+    }
+
     fn load(&mut self) -> io::Result<()> {
         self.state.load()?;
         self.publish();
@@ -285,6 +296,24 @@ impl Machine {
     }
 }
 
+/// The rows that the commands will look up. For a range of keys, that is only the first.
+fn rows_to_read(batch: &[StoreCommand]) -> Vec<RowKey> {
+    let mut rows = Vec::new();
+    let mut add = |txn: &Txn| rows.extend(txn.keys().map(|keys| rows::key_row(keys.start())));
+    for StoreCommand(command) in batch {
+        match command {
+            Command::Txn(txn) => add(txn),
+            Command::Batch(txns) => {
+                for txn in txns.clone().values().take(BATCH_CALLS_MAX) {
+                    add(&txn);
+                }
+            }
+            _ => {}
+        }
+    }
+    rows
+}
+
 /// The key and the event of a change.
 fn describe(Written { row, record }: Written) -> (Bytes, StoreEvent) {
     let key = Bytes::copy_from_slice(&row[1..]);
@@ -303,6 +332,7 @@ impl DiskStateMachine for Machine {
 
     fn apply(&mut self, batch: Vec<StoreCommand>, context: &[ApplyContext]) -> io::Result<Vec<StoreReply>> {
         self.check_damage()?;
+        self.state.tables.prefetch(|| rows_to_read(&batch));
         let mut replies = Vec::with_capacity(batch.len());
         let before = self.state.usage.revision;
         let mut changes = Vec::with_capacity(batch.len());
@@ -353,7 +383,7 @@ impl DiskStateMachine for Machine {
         if sync || is_restoring || report.is_some() {
             self.state.tables.sync(checkpoint)?;
         } else {
-            self.state.tables.commit(checkpoint)?;
+            self.state.tables.commit(checkpoint, self.state.usage.bytes)?;
         }
         if let Some((report, database)) = report.zip(self.state.tables.database.as_mut()) {
             let _ = report.send(database.rewrite()?);
@@ -370,7 +400,19 @@ impl DiskStateMachine for Machine {
     fn may_block(&self) -> bool {
         let usage = &self.state.usage;
         let is_cached = usage.bytes.saturating_add(usage.history_bytes) <= self.cache_bytes;
-        !is_cached || self.state.tables.must_wait || self.rewrite_request().is_some()
+        !is_cached
+            || self.read_threads() > 1
+            || self.state.tables.must_wait
+            || self.rewrite_request().is_some()
+    }
+
+    fn read_threads(&self) -> usize {
+        self.state.tables.read_threads()
+    }
+
+    fn migrate(&mut self, versions: RangeInclusive<u32>, _: &ApplyContext) -> io::Result<()> {
+        self.check_damage()?;
+        self.raise_version(&versions)
     }
 
     /// A flush rewrites the pages of the keys, but only appends to the history.
@@ -445,6 +487,10 @@ impl StateMachine for Store {
             Command::ExemptTxn(_) | Command::ExemptGrant(_) | Command::SampleRevision(_) => VERSION_2,
             _ => 0,
         }
+    }
+
+    fn migrate(&mut self, versions: RangeInclusive<u32>, _: &ApplyContext) {
+        self.machine.raise_version(&versions).expect("the rows in memory are intact");
     }
 
     fn try_migrate(&self, _: RangeInclusive<u32>, _: &ApplyContext) -> Option<Result<(), String>> {
@@ -528,7 +574,8 @@ impl fmt::Debug for Store {
 
 /// The application version that adds `Command::Compact`, `Command::Advance`, `Command::ChangeLimits` and `Command::Batch`.
 pub(crate) const VERSION_1: u32 = 1;
-/// The application version that adds `Command::ExemptTxn`, `Command::ExemptGrant` and `Command::SampleRevision`.
+/// The application version that adds `Command::ExemptTxn`, `Command::ExemptGrant`, `Command::SampleRevision` and the file's
+/// format 3.
 pub(crate) const VERSION_2: u32 = 2;
 
 #[cfg(test)]
@@ -536,7 +583,7 @@ mod tests {
     use std::time::SystemTime;
 
     use super::*;
-    use crate::{Op, Txn};
+    use crate::Op;
 
     #[test]
     fn the_history_of_a_revision_is_sorted_and_a_refused_one_leaves_none() {

@@ -110,6 +110,27 @@ async fn a_released_file_and_log_keep_keys_leases_history_and_limits() -> Result
 }
 
 #[tokio::test]
+async fn a_released_file_takes_format_3_only_once_version_2_is_committed() -> Result {
+    crate::since("f24fc02", async |data| {
+        let log = data.join("kv-disk");
+        let file = data.join("kv.redb");
+        for format in [2, 3] {
+            let kv = start(&log, Store::open(&file, 1 << 20)?).await?;
+            kv.usage().await?;
+            if format == 3 {
+                kv.node().commit_version(2).await?;
+            }
+            kv.node().snapshot().await?;
+            kv.shutdown().await;
+            drop(kv);
+            assert_eq!(quorate_kv::offline::examine(&file, true, &mut drop)?.format, format);
+        }
+        check(&log, Store::open(&file, 1 << 20)?).await
+    })
+    .await
+}
+
+#[tokio::test]
 async fn a_released_marker_tells_an_overwritten_file_from_another_programs() -> Result {
     crate::since("045c3594", async |data| {
         let file = data.join("kv.redb");

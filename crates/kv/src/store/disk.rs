@@ -3,32 +3,38 @@
 mod blocks;
 mod compat;
 mod files;
-mod history_block;
+mod latency;
 mod layout;
 pub(crate) mod offline;
 mod overlay;
+mod row_block;
+mod stored;
+mod table;
 #[cfg(test)]
 mod tests;
+mod value_log;
 mod writer;
 
 use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::TryRecvError;
+use std::sync::mpsc::RecvTimeoutError;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_raft::state_machine::{Checkpoint, Flush};
 
 use self::compat::Format1;
 use self::files::{Files, Format, Locked};
-use self::layout::Redb;
+use self::layout::{Cursor, Redb};
 use self::overlay::Overlay;
 use self::writer::{Write, Writer, Written};
 use super::buffer::Buffer;
 use super::damage::Damage;
+use super::pacing::BUFFER_BYTES_MAX;
 use super::rows::END;
-use super::tables::{BUFFER_BYTES, Database, Layer, Rows, View, WRONG_DIGEST};
+use super::tables::{Database, Layer, Rows, View, WRONG_DIGEST};
 
 /// Each write is durable, and runs on a thread of its own, so that applies do not wait for the disk.
 ///
@@ -38,7 +44,9 @@ pub(super) struct Disk {
     writer: Mutex<Option<Writer>>,
     /// The changes that the writer has yet to report, oldest first.
     unwritten: VecDeque<Arc<Buffer>>,
-    /// Those changes over the file's rows.
+    /// The file's count of written bytes when the last write was started.
+    written_before: u64,
+    /// The unwritten changes over the file's rows.
     view: Arc<dyn View>,
     /// `None` if the file is too damaged to open.
     current: Option<Arc<Redb>>,
@@ -55,7 +63,7 @@ pub(super) struct Disk {
 /// A pass over all rows after the scrub has found a bad page. The page may be free, and reading the rows tells whether it is in use.
 #[derive(Clone, Default)]
 struct Recheck {
-    next_row: Bytes,
+    next_row: Cursor,
     /// What the next step reads in addition, to keep up with the writes.
     extra_bytes: usize,
 }
@@ -70,6 +78,7 @@ impl Disk {
         let mut disk = Self {
             writer: Mutex::default(),
             unwritten: VecDeque::new(),
+            written_before: 0,
             view,
             current: None,
             restored: None,
@@ -195,8 +204,9 @@ impl Database for Disk {
             return Err(writer::stopped(&self.damage));
         }
         if let Some(recheck) = &mut self.recheck {
-            recheck.extra_bytes = BUFFER_BYTES;
+            recheck.extra_bytes = BUFFER_BYTES_MAX;
         }
+        self.written_before = self.current()?.blocks.written_bytes();
         let changes = Arc::new(changes);
         self.view = Arc::new(Layer { changes: Arc::clone(&changes), below: Some(Arc::clone(&self.view)) });
         let write =
@@ -218,12 +228,18 @@ impl Database for Disk {
         self.wait_for_writes(0)
     }
 
-    fn poll(&mut self) -> io::Result<()> {
+    fn written_bytes(&self) -> u64 {
+        self.current
+            .as_ref()
+            .map_or(0, |file| file.blocks.written_bytes().saturating_sub(self.written_before))
+    }
+
+    fn poll(&mut self, wait: Duration) -> io::Result<()> {
         while self.is_writing() {
-            let written = match self.writer().as_ref().map(|writer| writer.results.try_recv()) {
+            let written = match self.writer().as_ref().map(|writer| writer.results.recv_timeout(wait)) {
                 Some(Ok(written)) => written,
-                Some(Err(TryRecvError::Empty)) => break,
-                Some(Err(TryRecvError::Disconnected)) | None => Err(writer::stopped(&self.damage)),
+                Some(Err(RecvTimeoutError::Timeout)) => break,
+                Some(Err(RecvTimeoutError::Disconnected)) | None => Err(writer::stopped(&self.damage)),
             };
             let earlier = self.take_result(written)?;
             if let Some(writer) = self.writer() {
@@ -266,7 +282,7 @@ impl Database for Disk {
 
     fn scrub(&mut self, bytes: usize) -> io::Result<bool> {
         // An idle store has no commit that would free a buffer that it wrote because that was full.
-        self.poll()?;
+        self.poll(Duration::ZERO)?;
         if let Some(Recheck { next_row, extra_bytes }) = self.recheck.clone() {
             self.finish_writes()?;
             let next_row = self.current()?.reread(&next_row, bytes.saturating_add(extra_bytes))?;
@@ -304,7 +320,7 @@ const WRITES_MAX: usize = 2;
 const UNOPENED: &str = "the file does not open";
 const FOREIGN: &str = "the file belongs to another program, or to a newer release of quorate-kv";
 /// Several threads fill the cache, and an allocator keeps what each has freed for that thread. With glibc, the cache
-/// was measured to hold about three times its size.
-const CACHE_SHARE: usize = 4;
+/// was measured to hold about three times its size. The operating system caches the same pages, so a miss costs microseconds.
+const CACHE_SHARE: usize = 8;
 /// The cache for reading a file once, in order.
 const SCAN_CACHE_BYTES: usize = 4 << 20;

@@ -6,10 +6,11 @@ use std::io;
 
 use bytes::Bytes;
 
+use super::row_key::RowKey;
 use super::rows::{self, HISTORY, OVERHEAD_BYTES, Record, key_row, numbered_row};
 use super::tables::View;
-use crate::Revision;
 use crate::types::wire::{self, Reader, SliceReader, Wire, wire_struct};
+use crate::{Keys, Revision};
 
 pub(super) struct HistoryRecord {
     /// The row's length in a snapshot, where it has both records. Replicas of all releases count that against the limit.
@@ -74,6 +75,43 @@ pub(super) fn replaced(view: &dyn View, revision: Revision, key: &[u8]) -> io::R
     Ok(rows::decode::<HistoryRecord>(row)?.previous.unwrap_or_default())
 }
 
+/// The history's rows for `keys` from the revision `from` on, in order, without a scan of the history. Returns `None` if that
+/// would take more than `lookups`.
+///
+/// A key's record names its last change, and each change names the one before. A deleted key keeps its row for as long as
+/// the history has the deletion, so no change is missed.
+pub(super) fn rows_of(
+    view: &dyn View,
+    keys: &Keys,
+    from: Revision,
+    lookups: usize,
+) -> io::Result<Option<Vec<(RowKey, Bytes)>>> {
+    let mut spent = 0;
+    let mut is_affordable = |value: &Bytes| {
+        spent += 1 + value.len() / PAGE_BYTES;
+        spent <= lookups
+    };
+    let (start, end) = rows::bounds(keys);
+    let mut found = Vec::new();
+    for row in view.range(&start, &end)? {
+        let (row, value) = row?;
+        if !is_affordable(&value) {
+            return Ok(None);
+        }
+        let mut revision = rows::decode::<Record>(value)?.mod_revision;
+        while revision >= from {
+            let change_row = numbered_row(HISTORY, revision, &row[1..]);
+            // A range of a sharded store keeps no history.
+            let Some(change) = view.get(&change_row)?.filter(&mut is_affordable) else { return Ok(None) };
+            let previous = rows::decode::<HistoryRecord>(change.clone())?.previous;
+            revision = previous.map_or(0, |previous| previous.mod_revision);
+            found.push((change_row, change));
+        }
+    }
+    found.sort_unstable_by(|a, b| a.0.cmp(&b.0));
+    Ok(Some(found))
+}
+
 /// The records that these changes wrote. They must be in order, and omit no change of their keys in between.
 ///
 /// A busy key's next change is near, and a quiet key has few changes. So it searches in turns forwards through the history
@@ -120,4 +158,6 @@ pub(super) fn written(view: &dyn View, changes: &[HistoryRow]) -> io::Result<Vec
 
 const MISSING: &str = "a change is missing from the history";
 /// Reading this many adjacent rows takes about as long as one lookup.
-const ROWS_PER_LOOKUP: usize = 8;
+pub(super) const ROWS_PER_LOOKUP: usize = 8;
+/// A large row counts as one lookup for each page.
+const PAGE_BYTES: usize = 4096;

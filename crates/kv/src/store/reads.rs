@@ -3,9 +3,9 @@
 use bytes::Bytes;
 
 use super::history::{self, HistoryRow};
-use super::rows::{self, HISTORY, Record, numbered_row};
+use super::rows::{self, HISTORY, Record, key_row, numbered_row};
 use super::state::State;
-use super::tables::View;
+use super::tables::{Rows, View};
 use crate::types::error::Refusal;
 use crate::types::message::{BATCH_BYTES_MAX, BATCH_CALLS_MAX, HistoryPage, Query, Reply, ScanPage};
 use crate::types::wire::Packed;
@@ -43,6 +43,9 @@ impl State {
     }
 
     fn get_each(&self, keys: Packed) -> Result<Packed, Refusal> {
+        self.tables.prefetch(|| {
+            keys.clone().values().take(BATCH_CALLS_MAX).map(|key: Bytes| key_row(&key)).collect()
+        });
         let mut replies = Vec::with_capacity(BATCH_BYTES_MAX);
         for key in keys.values().take(BATCH_CALLS_MAX) {
             if replies.len() >= 2 * BATCH_BYTES_MAX {
@@ -104,7 +107,7 @@ impl State {
         let mut next = None;
         let mut budget = PageBudget::default();
         let mut found = Vec::new();
-        for row in self.tables.range(&numbered_row(HISTORY, from, &key), &[HISTORY + 1])? {
+        for row in self.history_rows(keys, from, &key)? {
             let (row, value) = row?;
             let mut change = HistoryRow::decode(&row, value)?;
             // With both of its values, one change may need a page of its own.
@@ -137,6 +140,21 @@ impl State {
             ..record.change(row.key)
         });
         Ok(HistoryPage { current: self.usage.revision, changes: changes.collect(), next })
+    }
+
+    /// The history's rows from a revision and a key on. They may include those of other keys than `keys`.
+    ///
+    /// A watch of a few quiet keys finds its rows from those keys. It gives up once that costs as much as the scan. Later pages
+    /// do not try again.
+    fn history_rows(&self, keys: &Keys, from: Revision, key: &[u8]) -> Result<Rows<'_>, Refusal> {
+        let revisions = self.usage.revision.saturating_sub(from);
+        let lookups = (revisions / history::ROWS_PER_LOOKUP as u64).min(LOOKUPS_MAX) as usize;
+        if key.is_empty() && lookups > 0 {
+            if let Some(rows) = history::rows_of(&self.tables, keys, from, lookups)? {
+                return Ok(Box::new(rows.into_iter().map(Ok)));
+            }
+        }
+        Ok(self.tables.range(&numbered_row(HISTORY, from, key), &[HISTORY + 1])?)
     }
 
     /// One page of the entries that `keys` had at `revision` and that have been replaced since, for a scan's overlay.
@@ -202,6 +220,72 @@ impl PageBudget {
 }
 
 const ROWS_MAX: usize = 4096;
+/// The most keys and changes that a watch looks up before it scans the history instead.
+const LOOKUPS_MAX: u64 = 1024;
 const BYTES_MAX: u64 = 256 << 10;
 /// A scan follows all writes to the store with `originals`, so one query must pass many rows.
 const SKIPPED_MAX: usize = 16 << 10;
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::Rng;
+    use quorate_raft::StateMachine;
+    use quorate_sim::Seeds;
+
+    use super::*;
+    use crate::types::message::{Command, StoreCommand};
+    use crate::{Limits, Op, Store, Txn};
+
+    fn run(store: &mut Store, op: Op) {
+        store.apply(vec![StoreCommand(Command::Txn(Txn::new().then(op)))]);
+    }
+
+    #[test]
+    fn a_quiet_watch_resumes_in_one_page() {
+        let mut store = Store::in_memory();
+        run(&mut store, Op::put("quiet/a", "old"));
+        for number in 0..10_000_u32 {
+            run(&mut store, Op::put(number.to_be_bytes(), ""));
+        }
+        run(&mut store, Op::delete("quiet/a"));
+        let page = |keys: Keys| store.machine.state.history(&keys, (3, Bytes::new()), false).unwrap();
+        for (keys, changes) in
+            [(Keys::one("absent"), 0), (Keys::one("quiet/a"), 1), (Keys::prefix("quiet/"), 1)]
+        {
+            let page = page(keys);
+            assert_eq!((page.changes.len(), page.next), (changes, None));
+        }
+        assert!(page(Keys::all()).next.is_some());
+    }
+
+    #[test]
+    fn the_changes_of_some_keys_are_those_that_a_scan_finds() {
+        for seed in Seeds::from_env(0..4, "").unwrap().range() {
+            let mut store = Store::in_memory();
+            let mut rng = Rng::from_seed(seed);
+            let limits = Limits::default().with_history_bytes_max(100_000);
+            store.apply(vec![StoreCommand(Command::SetLimits(limits))]);
+            for step in 0..1500 {
+                let key = rng.index(200) as u8;
+                let keys = Keys::range([key], [key + 1 + rng.index(4) as u8]);
+                let op =
+                    if rng.index(4) == 0 { Op::delete(keys.clone()) } else { Op::put([key], [step as u8]) };
+                run(&mut store, op);
+                if step % 50 == 0 {
+                    let state = &store.machine.state;
+                    let from =
+                        (rng.range(state.usage.oldest_revision..state.usage.revision + 1), Bytes::new());
+                    let has_previous = rng.index(2) == 0;
+                    let mut expected =
+                        state.history(&Keys::all(), from.clone(), has_previous).unwrap().changes;
+                    expected.retain(|change| keys.contains(&change.key));
+                    assert_eq!(
+                        state.history(&keys, from, has_previous).unwrap().changes,
+                        expected,
+                        "seed {seed}"
+                    );
+                }
+            }
+        }
+    }
+}

@@ -14,6 +14,9 @@ use crate::{Change, Entry, Keys, LeaseId, Revision, Usage};
 
 /// A lease and a key, to nothing.
 pub(super) const ATTACHED: u8 = b'a';
+/// An empty row, which application version 2 adds. A file that has it keeps its values in a value log. It precedes the keys, so
+/// that a restore knows the format before it stores them.
+pub(super) const VALUE_LOG: &[u8] = b"f";
 /// A revision and a key, to a [`HistoryRecord`](super::history::HistoryRecord).
 pub(super) const HISTORY: u8 = b'h';
 /// A key, to its latest [`Record`].

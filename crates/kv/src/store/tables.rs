@@ -3,12 +3,15 @@
 use std::collections::btree_map::Entry;
 use std::io::{self, Read};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_driver::parallel::run_on_threads;
 use quorate_raft::state_machine::{Checkpoint, Flush, SnapshotWriter};
 
 use super::buffer::Buffer;
 use super::damage::Damage;
+use super::pacing::{BUFFER_BYTES_MAX, admitted_bytes, buffer_size};
 use super::row_key::RowKey;
 use super::rows::{self, END};
 use super::snapshot;
@@ -27,8 +30,10 @@ pub(super) trait Database: Send + Sync {
     fn is_writing(&self) -> bool;
     /// Waits until all writes are durable.
     fn finish_writes(&mut self) -> io::Result<()>;
-    /// Frees the changes of a write that has finished, or returns its error.
-    fn poll(&mut self) -> io::Result<()>;
+    /// How many bytes have reached the disk since the last write was started.
+    fn written_bytes(&self) -> u64;
+    /// Frees the changes of each write that finishes within `wait`, or returns its error.
+    fn poll(&mut self, wait: Duration) -> io::Result<()>;
     /// Replaces all rows, together with the next write. Returns their digest.
     fn replace(&mut self, rows: Rows<'_>) -> io::Result<u64>;
     /// Copies the rows of the last write, which must have finished, to a new file. After the inner error the old file stays in use.
@@ -46,6 +51,11 @@ pub(super) trait View: Send + Sync {
     /// `None` in memory.
     fn damage(&self) -> Option<&Damage>;
 
+    /// How many reads should overlap. It is more than one while reads wait for the disk.
+    fn read_threads(&self) -> usize {
+        1
+    }
+
     /// The error for rows that contradict each other.
     fn report(&self, what: &str) -> io::Error {
         self.damage().map_or_else(|| invalid(what), |damage| damage.report(what))
@@ -57,7 +67,7 @@ pub(super) struct Tables {
     buffer: Buffer,
     /// The bytes that were set since the buffer was last written.
     buffered: usize,
-    /// Whether the buffer is full while an earlier one is being written. The next commit waits for that.
+    /// Whether the buffer fills faster than an earlier one is being written. The next commit waits for the disk.
     pub(super) must_wait: bool,
     pub(super) database: Option<Box<dyn Database>>,
     /// The current command's changes to the buffer, oldest first.
@@ -100,6 +110,10 @@ impl View for Tables {
     fn damage(&self) -> Option<&Damage> {
         self.view()?.damage()
     }
+
+    fn read_threads(&self) -> usize {
+        self.view().map_or(1, |view| view.read_threads())
+    }
 }
 
 impl Tables {
@@ -110,6 +124,14 @@ impl Tables {
 
     pub(super) fn digest(&self) -> u64 {
         self.digest
+    }
+
+    /// While reads wait for the disk, loads some rows into the caches on several threads. The later reads meet any error again.
+    pub(super) fn prefetch(&self, rows: impl FnOnce() -> Vec<RowKey>) {
+        let threads = self.read_threads();
+        if threads > 1 {
+            run_on_threads(threads, rows(), |row| drop(self.get(&row)));
+        }
     }
 
     pub(super) fn set(&mut self, key: RowKey, value: Option<Bytes>) -> io::Result<()> {
@@ -170,7 +192,7 @@ impl Tables {
         let bytes = key.len() + length;
         self.add_to_digest(&key, added);
         if old.is_none() && key.first() == self.scrub.next.first() && *key >= *self.scrub.next {
-            self.scrub.inserted = BUFFER_BYTES.min(self.scrub.inserted + bytes);
+            self.scrub.inserted = BUFFER_BYTES_MAX.min(self.scrub.inserted + bytes);
         }
         self.buffered = self.buffered.saturating_add(bytes + ROW_BYTES);
         self.undo.push(Undo { key, replaced, added });
@@ -250,18 +272,24 @@ impl Tables {
     }
 
     /// Raft's log can replay what is only in the buffer, so a commit writes the buffer only once that is full.
-    pub(super) fn commit(&mut self, checkpoint: &Checkpoint) -> io::Result<()> {
+    ///
+    /// While the disk is slower than the commands, each commit waits for a small part of the write in progress.
+    pub(super) fn commit(&mut self, checkpoint: &Checkpoint, data_bytes: u64) -> io::Result<()> {
         let Some(database) = &mut self.database else { return Ok(()) };
-        database.poll()?;
-        if self.buffered < BUFFER_BYTES {
+        database.poll(Duration::ZERO)?;
+        let size = buffer_size(data_bytes);
+        let may_block = std::mem::take(&mut self.must_wait);
+        while database.is_writing() && self.buffered > admitted_bytes(size, database.written_bytes()) {
+            if !may_block {
+                // This commit may be running on a thread that must not block.
+                self.must_wait = true;
+                return Ok(());
+            }
+            database.poll(PROGRESS_INTERVAL)?;
+        }
+        if database.is_writing() || self.buffered < size {
             return Ok(());
         }
-        if database.is_writing() && !self.must_wait {
-            // This commit may be running on a thread that must not block.
-            self.must_wait = true;
-            return Ok(());
-        }
-        database.finish_writes()?;
         // A later commit or flush reports a failure.
         self.start_flush(checkpoint).map(drop)
     }
@@ -361,6 +389,10 @@ impl View for Layer {
     fn damage(&self) -> Option<&Damage> {
         self.below.as_ref()?.damage()
     }
+
+    fn read_threads(&self) -> usize {
+        self.below.as_ref().map_or(1, |below| below.read_threads())
+    }
 }
 
 fn lookup(buffer: &Buffer, view: Option<&dyn View>, key: &[u8]) -> io::Result<Option<Bytes>> {
@@ -405,5 +437,5 @@ pub(super) fn invalid(problem: impl ToString) -> io::Error {
 pub(super) const WRONG_DIGEST: &str = "the rows do not match their digest, so some are missing or outdated";
 /// What a change counts for in the buffer, beyond its bytes.
 const ROW_BYTES: usize = 64;
-/// Each write rewrites the pages of its keys, so a larger buffer writes less in all. Two can be in memory.
-pub(super) const BUFFER_BYTES: usize = 32 << 20;
+/// How often a waiting commit looks at the progress of the disk.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(1);

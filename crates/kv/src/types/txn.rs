@@ -60,7 +60,6 @@ impl Txn {
     }
 
     /// The keys of the conditions and of both branches.
-    #[cfg(feature = "sharded")]
     pub(crate) fn keys(&self) -> impl Iterator<Item = Keys> {
         let operations = self.then.iter().chain(&self.otherwise).map(|op| match &op.kind {
             Kind::Get(keys) | Kind::Delete(keys) => keys.clone(),

@@ -139,7 +139,8 @@ async fn render(chromium: &OsString, address: SocketAddr, name: &str) -> String 
     command.args(["--window-size=1100,900", "--virtual-time-budget=2500", "--dump-dom"]);
     let output = soon(command.arg(format!("http://{address}/")).kill_on_drop(true).output()).await.unwrap();
     let dom = String::from_utf8_lossy(&output.stdout);
-    let (elements, _) = dom.split_once("<script>").expect(&String::from_utf8_lossy(&output.stderr));
+    let errors = String::from_utf8_lossy(&output.stderr);
+    let (elements, _) = dom.split_once("<script>").expect(&errors);
     elements.to_owned()
 }
 

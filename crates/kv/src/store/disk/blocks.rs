@@ -6,8 +6,8 @@
 //! use as they were.
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::io::{self, ErrorKind};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Buf;
@@ -15,6 +15,7 @@ use redb::StorageBackend;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::FOREIGN;
+use super::latency::Latency;
 use crate::store::damage::Damage;
 use crate::store::tables::invalid;
 
@@ -29,10 +30,15 @@ pub(super) struct Blocks {
     file: Arc<dyn Medium>,
     damage: Damage,
     state: Arc<Mutex<State>>,
+    pub(super) latency: Arc<Latency>,
+    /// The bytes of pages that were written. Relaxed ordering is enough, because the count protects no other memory.
+    written: Arc<AtomicU64>,
 }
 
 #[derive(Debug, Default)]
 struct State {
+    /// The version of the format. It reaches the file with the next sync.
+    version: u8,
     /// redb's header. It reaches the file with the next sync.
     header: Vec<u8>,
     /// The length that redb sees.
@@ -42,6 +48,8 @@ struct State {
     /// What each copy of the header should hold.
     copies: [Vec<u8>; 2],
     groups: BTreeMap<u64, Box<Group>>,
+    /// The hash of each page that was written since the last sync.
+    unsynced: BTreeMap<u64, u64>,
     next_to_scrub: u64,
     has_bad_page: bool,
 }
@@ -56,9 +64,14 @@ struct Group {
 
 impl Blocks {
     pub(super) fn open(file: impl Medium, damage: &Damage) -> io::Result<Self> {
-        let state = State { header: vec![0; HEADER_BYTES], ..State::default() };
-        let blocks =
-            Self { file: Arc::new(file), damage: damage.clone(), state: Arc::new(Mutex::new(state)) };
+        let state = State { version: VERSION_2, header: vec![0; HEADER_BYTES], ..State::default() };
+        let blocks = Self {
+            file: Arc::new(file),
+            damage: damage.clone(),
+            state: Arc::new(Mutex::new(state)),
+            latency: Arc::default(),
+            written: Arc::default(),
+        };
         if blocks.file.len()? > 0 {
             let copies = [blocks.read_header(0)?, blocks.read_header(1)?];
             let intact = copies.into_iter().enumerate().filter_map(|(copy, header)| Some((copy, header?)));
@@ -67,6 +80,7 @@ impl Blocks {
             let mut fields = &header[MAGIC.len() + 1..];
             let mut state = blocks.state();
             state.intact_copy = copy;
+            state.version = header[MAGIC.len()];
             state.length = fields.get_u64_le();
             fields.copy_to_slice(&mut state.header);
             state.copies = [header.clone(), header];
@@ -74,6 +88,18 @@ impl Blocks {
             blocks.check_length()?;
         }
         Ok(blocks)
+    }
+
+    pub(super) fn version(&self) -> u8 {
+        self.state().version
+    }
+
+    pub(super) fn set_version(&self, version: u8) {
+        self.state().version = version;
+    }
+
+    pub(super) fn written_bytes(&self) -> u64 {
+        self.written.load(Ordering::Relaxed)
     }
 
     /// Finds a truncation or a deletion.
@@ -151,7 +177,7 @@ impl Blocks {
         let mut block = vec![0; BLOCK];
         self.read_at(copy * BLOCK as u64, &mut block)?;
         let is_intact = block.ends_with(&checksum(0, &block[..BLOCK - 4]));
-        if is_intact && block[MAGIC.len()] != VERSION {
+        if is_intact && ![VERSION_2, VERSION_3].contains(&block[MAGIC.len()]) {
             return Err(invalid(FOREIGN));
         }
         Ok(is_intact.then_some(block))
@@ -165,15 +191,43 @@ impl Blocks {
     }
 
     fn with_group<T>(&self, page: u64, work: impl FnOnce(&mut Group) -> T) -> io::Result<T> {
-        match self.state().groups.entry(page / GROUP as u64) {
-            Entry::Occupied(entry) => Ok(work(entry.into_mut())),
-            Entry::Vacant(entry) => {
-                let mut group =
-                    Box::new(Group { checksums: [[0; 4]; GROUP], is_known: [false; GROUP], is_dirty: false });
-                self.read_at(group_offset(*entry.key()), group.checksums.as_flattened_mut())?;
-                Ok(work(entry.insert(group)))
-            }
+        let number = page / GROUP as u64;
+        if let Some(group) = self.state().groups.get_mut(&number) {
+            return Ok(work(group));
         }
+        // Other reads go on meanwhile. A write loads a group before it changes the group, so the first copy is current.
+        let mut group =
+            Box::new(Group { checksums: [[0; 4]; GROUP], is_known: [false; GROUP], is_dirty: false });
+        self.read_at(group_offset(number), group.checksums.as_flattened_mut())?;
+        Ok(work(self.state().groups.entry(number).or_insert(group)))
+    }
+
+    /// Returns false if the pages from `first` on already have this content.
+    ///
+    /// In a transaction that outgrows its cache, redb writes each leaf once to make room, and again, unchanged, when it commits.
+    fn note_unsynced(&self, first: u64, hashes: &[u64]) -> bool {
+        let mut state = self.state();
+        let mut is_new = false;
+        for (page, &hash) in (first..).zip(hashes) {
+            is_new |= state.unsynced.insert(page, hash) != Some(hash);
+        }
+        is_new
+    }
+
+    /// Writes the changed blocks of checksums without holding the lock, which each read of a page needs.
+    ///
+    /// Only the thread that syncs changes checksums. A group stays dirty until it is written, so the scrub leaves it alone.
+    fn write_checksums(&self) -> io::Result<()> {
+        let dirty = Vec::from_iter(
+            self.state().groups.iter().filter_map(|(number, group)| group.is_dirty.then_some(*number)),
+        );
+        for number in dirty {
+            let page = number * GROUP as u64;
+            let checksums = self.with_group(page, |group| group.checksums)?;
+            self.file.write(group_offset(number), checksums.as_flattened())?;
+            self.with_group(page, |group| group.is_dirty = false)?;
+        }
+        Ok(())
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -192,7 +246,7 @@ impl StorageBackend for Blocks {
             return Ok(());
         }
         for (first, run) in runs(offset, out.len())? {
-            self.read_at(page_offset(first), &mut out[run.clone()])?;
+            self.latency.time(run.len(), || self.read_at(page_offset(first), &mut out[run.clone()]))?;
             for (page, block) in (first..).zip(out[run].chunks(BLOCK)) {
                 let found = checksum(page, block);
                 self.with_group(page, |group| -> io::Result<()> {
@@ -212,18 +266,26 @@ impl StorageBackend for Blocks {
             return Ok(());
         }
         for (first, run) in runs(offset, data.len())? {
+            let hashes = Vec::from_iter(
+                (first..).zip(data[run.clone()].chunks(BLOCK)).map(|(page, block)| hash(page, block)),
+            );
+            if !self.note_unsynced(first, &hashes) {
+                continue;
+            }
             // The scrub skips the pages while they change.
             self.with_group(first, |group| group.is_known[slot(first)..][..run.len() / BLOCK].fill(false))?;
-            self.file.write(page_offset(first), &data[run.clone()])?;
-            for (page, block) in (first..).zip(data[run].chunks(BLOCK)) {
-                let new = checksum(page, block);
-                let slot = slot(page);
-                self.with_group(page, |group| {
-                    group.checksums[slot] = new;
+            // After a failure, the file may hold neither the old nor the new content.
+            self.file
+                .write(page_offset(first), &data[run.clone()])
+                .inspect_err(|_| self.state().unsynced.clear())?;
+            self.written.fetch_add(run.len() as u64, Ordering::Relaxed);
+            self.with_group(first, |group| {
+                for (slot, hash) in (slot(first)..).zip(&hashes) {
+                    group.checksums[slot] = shortened(*hash);
                     group.is_known[slot] = true;
-                    group.is_dirty = true;
-                })?;
-            }
+                }
+                group.is_dirty = true;
+            })?;
         }
         Ok(())
     }
@@ -254,12 +316,10 @@ impl StorageBackend for Blocks {
     /// whose pages have been reused.
     fn sync_data(&self) -> io::Result<()> {
         self.damage.check()?;
+        self.write_checksums()?;
         let mut state = self.state();
-        for (&number, group) in state.groups.iter_mut().filter(|(_, group)| group.is_dirty) {
-            self.file.write(group_offset(number), group.checksums.as_flattened())?;
-            group.is_dirty = false;
-        }
-        let mut header = [MAGIC, &[VERSION], &state.length.to_le_bytes(), &state.header].concat();
+        state.unsynced.clear();
+        let mut header = [MAGIC, &[state.version], &state.length.to_le_bytes(), &state.header].concat();
         header.extend((sequence(&state.copies[state.intact_copy]) + 1).to_le_bytes());
         header.extend(checksum(0, &header));
         let copies = [1 - state.intact_copy, state.intact_copy];
@@ -320,11 +380,21 @@ fn file_length(length: u64) -> u64 {
 }
 
 fn checksum(page: u64, block: &[u8]) -> [u8; 4] {
-    (xxh3_64_with_seed(block, page) as u32).to_le_bytes()
+    shortened(hash(page, block))
+}
+
+fn hash(page: u64, block: &[u8]) -> u64 {
+    xxh3_64_with_seed(block, page)
+}
+
+fn shortened(hash: u64) -> [u8; 4] {
+    (hash as u32).to_le_bytes()
 }
 
 pub(super) const MAGIC: &[u8] = b"quorate-kv file";
-pub(super) const VERSION: u8 = 2;
+const VERSION_2: u8 = 2;
+/// Adds the value log.
+pub(super) const VERSION_3: u8 = 3;
 pub(super) const BLOCK: usize = 4096;
 pub(super) const TRUNCATED: &str = "the file is truncated";
 const BAD_HEADER: &str = "the header fails its checksum";

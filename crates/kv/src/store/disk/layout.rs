@@ -1,4 +1,4 @@
-//! The rows in redb's tables, in format 2. Each stored value ends with a checksum that covers its key.
+//! The rows in redb's tables, in format 2 or 3. Format 3 adds the [value log](super::value_log).
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -6,31 +6,30 @@ use std::sync::mpsc::Sender;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use redb::{AccessGuard, ReadOnlyTable, ReadableDatabase, ReadableTable, TableDefinition};
+use redb::{ReadableDatabase, ReadableTable, TableError};
 
-use super::blocks::{Blocks, Medium};
+use super::blocks::{Blocks, Medium, VERSION_3};
 use super::overlay::Overlay;
-use super::{SCAN_CACHE_BYTES, history_block};
+use super::stored::Stored;
+use super::table::{Definition, ROW_TABLES, Table, insert, insert_blocks, verified};
+use super::value_log::{KeyWriter, Position, SEGMENTS, VALUES};
+use super::{SCAN_CACHE_BYTES, row_block};
 use crate::store::buffer::Buffer;
 use crate::store::damage::Damage;
-use crate::store::row_key::RowKey;
-use crate::store::rows::{self, END, HISTORY, LEASES};
-use crate::store::tables::{BUFFER_BYTES, Rows, View, WRONG_DIGEST};
+use crate::store::rows::{self, END, HISTORY, KEYS, VALUE_LOG};
+use crate::store::tables::{Rows, View, WRONG_DIGEST};
 use crate::types::wire;
 
-type Raw = &'static [u8];
-type Definition = TableDefinition<'static, Raw, Raw>;
-type Table<'a> = redb::Table<'a, Raw, Raw>;
-
-/// Each table with the bounds of its rows. redb fills its leaves only when it appends at the end of a table.
-const TABLES: [(Definition, Raw, Raw); 4] = [
-    (Definition::new("attached"), &[], &[HISTORY]),
-    (Definition::new("history"), &[HISTORY], &[HISTORY + 1]),
-    (Definition::new("keys"), &[HISTORY + 1], &[LEASES]),
-    (Definition::new("state"), &[LEASES], END),
-];
-/// The digest and the checkpoint, under the empty key.
+/// The digest and the checkpoint, under the empty key, and in format 3 the value log's position.
 const HEAD: Definition = Definition::new("head");
+const POSITION: &[u8] = b"values";
+
+/// A place in a pass over the pages of all tables.
+#[derive(Clone, Default)]
+pub(super) struct Cursor {
+    table: usize,
+    key: Bytes,
+}
 
 pub(super) struct Redb {
     database: redb::Database,
@@ -66,24 +65,37 @@ impl Redb {
         Ok(Self::new(database.map_err(|error| damage.explain(error))?, blocks, damage))
     }
 
-    /// Reads about `bytes` of the rows as a restart would, and returns the next key. No write may be in progress.
-    pub(super) fn reread(&self, start: &[u8], bytes: usize) -> io::Result<Option<Bytes>> {
+    /// Reads about `bytes` of the tables as a restart would, and returns where to go on. No write may be in progress.
+    pub(super) fn reread(&self, start: &Cursor, bytes: usize) -> io::Result<Option<Cursor>> {
         let copy = Self::open_copy(self.blocks.clone(), false, None, &self.damage)?;
-        let view = copy.head().and_then(|_| copy.view())?;
-        let mut read = 0;
-        let mut next = None;
-        for row in view.range(start, END)? {
-            let (key, value) = row?;
-            if read > bytes {
-                next = Some(Bytes::copy_from_slice(&key));
-                break;
-            }
-            read += key.len() + value.len();
-        }
+        copy.head()?;
+        let next = copy.run(|| copy.read_pages(start, bytes))?;
         // Closing commits, which reads redb's own tables.
-        drop((view, copy));
+        drop(copy);
         self.damage.check()?;
         Ok(next)
+    }
+
+    /// Passing the rows is enough, because [`Blocks`] verifies each page that redb reads.
+    fn read_pages(&self, start: &Cursor, bytes: usize) -> Result<Option<Cursor>, redb::Error> {
+        let transaction = self.database.begin_read()?;
+        let definitions = ROW_TABLES.iter().map(|table| table.definition).chain([VALUES, SEGMENTS]);
+        let mut read = 0;
+        for (number, definition) in definitions.enumerate().skip(start.table) {
+            let table = match transaction.open_table(definition) {
+                Err(TableError::TableDoesNotExist(_)) => continue,
+                opened => opened?,
+            };
+            let first = if number == start.table { &start.key[..] } else { &[] };
+            for row in table.range(first..)? {
+                let (key, value) = row?;
+                if read > bytes {
+                    return Ok(Some(Cursor { table: number, key: Bytes::copy_from_slice(key.value()) }));
+                }
+                read += key.value().len() + value.value().len();
+            }
+        }
+        Ok(None)
     }
 
     fn new(database: redb::Database, blocks: Blocks, damage: &Damage) -> Self {
@@ -103,11 +115,12 @@ impl Redb {
     }
 
     pub(super) fn view(&self) -> io::Result<Arc<dyn View>> {
-        let tables = self.run(|| {
-            let read = self.database.begin_read()?;
-            TABLES.iter().map(|(table, ..)| Ok(read.open_table(*table)?)).collect()
-        })?;
-        Ok(Arc::new(Stored { tables, damage: self.damage.clone(), _replaced: Arc::clone(&self.replaced) }))
+        self.run(|| {
+            let latency = Arc::clone(&self.blocks.latency);
+            let replaced = Arc::clone(&self.replaced);
+            let stored = Stored::new(&self.database.begin_read()?, latency, self.damage.clone(), replaced)?;
+            Ok(Arc::new(stored) as Arc<dyn View>)
+        })
     }
 
     /// Compares all rows with the digest.
@@ -132,7 +145,7 @@ impl Redb {
             digest = digest.wrapping_add(rows::hash(&key, &value));
             buffered += key.len() + value.len() + 128;
             buffer.push((key, Some(value)));
-            if buffered >= BUFFER_BYTES || rows.peek().is_none() {
+            if buffered >= FILL_BYTES || rows.peek().is_none() {
                 self.write(&Buffer::from_iter(std::mem::take(&mut buffer)), digest, None)?;
                 buffered = 0;
             }
@@ -143,35 +156,65 @@ impl Redb {
     pub(super) fn write(&self, buffer: &Buffer, digest: u64, checkpoint: Option<&[u8]>) -> io::Result<()> {
         self.run(|| {
             let mut transaction = self.database.begin_write()?;
-            let mut scratch = Vec::new();
             // Otherwise a restart after a crash would read the whole file. It also commits in two phases, as `Blocks` needs.
             transaction.set_quick_repair(true);
-            for (table, start, end) in TABLES {
-                let mut table = transaction.open_table(table)?;
-                let changes = buffer.range(start, end);
-                if start == [HISTORY] {
-                    if let Some(last) = &buffer.last_dropped {
-                        self.drop_history(&mut table, last)?;
-                    }
-                    append_history(
-                        &mut table,
-                        changes.filter_map(|(key, value)| Some((key, value.as_ref()?))),
-                    )?;
-                    continue;
-                }
-                for (key, value) in changes {
-                    match value {
-                        Some(value) => insert(&mut table, key, value, &mut scratch)?,
-                        None => drop(table.remove(&key[..])?),
-                    }
-                }
-            }
+            self.write_rows(&transaction, buffer)?;
             let head = wire::encode(&(digest, checkpoint.map(Bytes::copy_from_slice)));
-            insert(&mut transaction.open_table(HEAD)?, &[], &head, &mut scratch)?;
+            insert(&mut transaction.open_table(HEAD)?, &[], &head, &mut Vec::new())?;
             Ok(transaction.commit()?)
         })?;
         // The log is compacted next, so the file must still be there.
         self.blocks.check_length()
+    }
+
+    fn write_rows(&self, transaction: &redb::WriteTransaction, buffer: &Buffer) -> Result<(), redb::Error> {
+        let mut scratch = Vec::new();
+        for bounds in &ROW_TABLES {
+            let mut table = transaction.open_table(bounds.definition)?;
+            if bounds.is_history() {
+                self.write_history(&mut table, buffer)?;
+                continue;
+            }
+            let position = if bounds.has_keys() { self.position(transaction, buffer)? } else { None };
+            if let Some(position) = position {
+                let keys = KeyWriter::open(transaction, table, position, &self.damage)?;
+                let position = wire::encode(&write_keys(keys, buffer)?);
+                insert(&mut transaction.open_table(HEAD)?, POSITION, &position, &mut scratch)?;
+                continue;
+            }
+            for (key, value) in buffer.range(bounds.start, bounds.end) {
+                match value {
+                    Some(value) => insert(&mut table, key, value, &mut scratch)?,
+                    None => drop(table.remove(&key[..])?),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns `None` while the file stays in format 2. The write that stores the row [`VALUE_LOG`] raises the format.
+    fn position(
+        &self,
+        transaction: &redb::WriteTransaction,
+        buffer: &Buffer,
+    ) -> Result<Option<Position>, redb::Error> {
+        if let Some(stored) = transaction.open_table(HEAD)?.get(POSITION)? {
+            return Ok(Some(rows::decode(verified(POSITION, stored.value(), &self.damage)?)?));
+        }
+        if buffer.get(VALUE_LOG).is_none() {
+            return Ok(None);
+        }
+        // The header that names this commit also has the version, so no earlier release can meet a pointer.
+        self.blocks.set_version(VERSION_3);
+        Ok(Some(Position::default()))
+    }
+
+    fn write_history(&self, table: &mut Table<'_>, buffer: &Buffer) -> Result<(), redb::Error> {
+        if let Some(last) = &buffer.last_dropped {
+            self.drop_history(table, last)?;
+        }
+        let changes = buffer.range(&[HISTORY], &[HISTORY + 1]);
+        Ok(insert_blocks(table, changes.filter_map(|(key, value)| Some((key, value.as_ref()?))))?)
     }
 
     /// Drops the rows up to and including `last`.
@@ -179,8 +222,11 @@ impl Redb {
         table.retain_in(..=last, |_, _| false)?;
         // A block is stored under its last row, so the first remaining block can still hold dropped rows. Rewrite it without them.
         let first = table.first()?.map(|(key, value)| verified(key.value(), value.value(), &self.damage));
-        let rows = first.map(|block| history_block::decode(&block?)).transpose()?.unwrap_or_default();
-        append_history(table, rows.iter().filter(|(key, _)| **key > *last).map(|(key, value)| (key, value)))
+        let rows = first.map(|block| row_block::decode(&block?)).transpose()?.unwrap_or_default();
+        Ok(insert_blocks(
+            table,
+            rows.iter().filter(|(key, _)| **key > *last).map(|(key, value)| (key, value)),
+        )?)
     }
 
     fn run<T>(&self, work: impl FnOnce() -> Result<T, redb::Error>) -> io::Result<T> {
@@ -188,118 +234,19 @@ impl Redb {
     }
 }
 
-fn append_history<'a>(
-    table: &mut Table<'_>,
-    rows: impl Iterator<Item = (&'a RowKey, &'a Bytes)>,
-) -> Result<(), redb::Error> {
-    let mut rows = rows.peekable();
-    let mut block = Vec::new();
-    let mut scratch = Vec::new();
-    let mut pending = Vec::new();
-    let mut bytes = 0;
-    while let Some((key, value)) = rows.next() {
-        pending.push((key, value));
-        bytes += history_block::ROW_BYTES + key.len() + value.len();
-        if rows.peek().is_none_or(|(key, value)| bytes + 2 * key.len() + value.len() > HISTORY_BLOCK_BYTES) {
-            history_block::encode(&pending, &mut block);
-            insert(table, key, &block, &mut scratch)?;
-            pending.clear();
-            bytes = 0;
-        }
+/// Each write converts a part of a file that began in format 2, in proportion to its own size. So the conversion delays no
+/// start, needs no second file, and continues after a crash.
+fn write_keys(mut keys: KeyWriter<'_>, buffer: &Buffer) -> Result<Position, redb::Error> {
+    let changes = || buffer.range(&[KEYS], &[KEYS + 1]);
+    let bytes: usize = changes().map(|(key, value)| key.len() + value.as_ref().map_or(0, Bytes::len)).sum();
+    keys.convert(CONVERSION_FACTOR * bytes)?;
+    for (key, value) in changes() {
+        keys.set(key, value.as_ref())?;
     }
-    Ok(())
+    keys.finish()
 }
 
-fn insert(table: &mut Table<'_>, key: &[u8], value: &[u8], scratch: &mut Vec<u8>) -> redb::Result {
-    scratch.clear();
-    scratch.extend_from_slice(value);
-    scratch.extend_from_slice(&checksum(key, value));
-    table.insert(key, &scratch[..]).map(drop)
-}
-
-fn verified(key: &[u8], stored: &[u8], damage: &Damage) -> io::Result<Bytes> {
-    verified_in_place(key, stored, damage).map(Bytes::copy_from_slice)
-}
-
-fn verified_in_place<'a>(key: &[u8], stored: &'a [u8], damage: &Damage) -> io::Result<&'a [u8]> {
-    match stored.split_last_chunk() {
-        Some((value, stored)) if *stored == checksum(key, value) => Ok(value),
-        _ => Err(damage.report("a row fails its checksum")),
-    }
-}
-
-fn checksum(key: &[u8], value: &[u8]) -> [u8; 4] {
-    (rows::hash(key, value) as u32).to_le_bytes()
-}
-
-/// A read transaction.
-struct Stored {
-    tables: Vec<ReadOnlyTable<Raw, Raw>>,
-    damage: Damage,
-    _replaced: Arc<OnceLock<redb::Database>>,
-}
-
-impl Stored {
-    fn row(
-        &self,
-        row: redb::Result<(AccessGuard<'_, Raw>, AccessGuard<'_, Raw>)>,
-    ) -> io::Result<(RowKey, Bytes)> {
-        let (key, value) = row.map_err(|error| self.damage.explain(error))?;
-        Ok((key.value().into(), verified(key.value(), value.value(), &self.damage)?))
-    }
-
-    fn history(
-        &self,
-        table: &ReadOnlyTable<Raw, Raw>,
-        start: Vec<u8>,
-        end: Vec<u8>,
-    ) -> redb::Result<Rows<'_>> {
-        let rows = table.range(&start[..]..)?.flat_map(|block| {
-            let (rows, error) = match self.row(block).and_then(|(_, block)| history_block::decode(&block)) {
-                Ok(rows) => (rows, None),
-                Err(error) => (Vec::new(), Some(Err(error))),
-            };
-            rows.into_iter().map(Ok).chain(error)
-        });
-        let rows = rows.skip_while(move |row| row.as_ref().is_ok_and(|(key, _)| **key < *start));
-        Ok(Box::new(rows.take_while(move |row| !row.as_ref().is_ok_and(|(key, _)| **key >= *end))))
-    }
-}
-
-impl View for Stored {
-    fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
-        let table = &self.tables[TABLES[1..].partition_point(|(_, start, _)| start.first() <= key.first())];
-        if key.starts_with(&[HISTORY]) {
-            let found = table.range(key..).and_then(|mut blocks| blocks.next().transpose());
-            let Some((last, block)) = found.map_err(|error| self.damage.explain(error))? else {
-                return Ok(None);
-            };
-            let block = verified_in_place(last.value(), block.value(), &self.damage)?;
-            return Ok(history_block::find(block, key)?.map(Bytes::copy_from_slice));
-        }
-        let stored = ReadableTable::get(table, key).map_err(|error| self.damage.explain(error))?;
-        stored.map(|stored| verified(key, stored.value(), &self.damage)).transpose()
-    }
-
-    fn range(&self, start: &[u8], end: &[u8]) -> io::Result<Rows<'_>> {
-        let mut parts = Vec::new();
-        for (table, (_, first, bound)) in self.tables.iter().zip(TABLES) {
-            if start.max(first) < end.min(bound) {
-                let rows = if first == [HISTORY] {
-                    self.history(table, start.to_vec(), end.to_vec())
-                } else {
-                    table.range(start..end).map(|rows| Box::new(rows.map(|row| self.row(row))) as Rows<'_>)
-                };
-                parts.push(rows.map_err(|error| self.damage.explain(error))?);
-            }
-        }
-        Ok(Box::new(parts.into_iter().flatten()))
-    }
-
-    fn damage(&self) -> Option<&Damage> {
-        Some(&self.damage)
-    }
-}
-
-/// With the lengths, the checksum and redb's own fields, a block of several rows fits two pages.
-const HISTORY_BLOCK_BYTES: usize = (8 << 10) - 32;
+/// A write converts this many bytes for each byte of its own keys and values.
+const CONVERSION_FACTOR: usize = 2;
+/// The size of each transaction that fills a new file.
+const FILL_BYTES: usize = 32 << 20;

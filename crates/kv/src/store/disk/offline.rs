@@ -7,7 +7,7 @@ use std::{io, panic, thread};
 use quorate_raft::state_machine::Checkpoint;
 use redb::StorageBackend;
 
-use super::blocks::{Blocks, TRUNCATED, VERSION};
+use super::blocks::{Blocks, TRUNCATED};
 use super::compat::Format1;
 use super::files::{self, Format, Locked};
 use super::layout::Redb;
@@ -77,7 +77,7 @@ fn summarize(path: &Path, file: Locked, verify: bool, reads: Sender<usize>) -> i
                 file.verify()?;
             }
             let (digest, checkpoint) = file.head()?;
-            (VERSION, Some(digest), checkpoint.map(Vec::from), file.view()?.get(META)?)
+            (file.blocks.version(), Some(digest), checkpoint.map(Vec::from), file.view()?.get(META)?)
         }
     };
     let mut state = State::new(Tables::default());

@@ -1,7 +1,9 @@
 //! Compares a store on disk with one in memory, without a node.
 
+mod cold;
 mod crashes;
 mod damage;
+mod value_log;
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -21,7 +23,7 @@ use tempfile::TempDir;
 use super::blocks::Blocks;
 use super::files::Locked;
 use super::offline::examine;
-use super::{compat, history_block, layout};
+use super::{compat, layout, row_block};
 use crate::store::damage::Damage;
 use crate::store::snapshot;
 use crate::types::error::Refusal;
@@ -32,6 +34,8 @@ use crate::{Keys, Limits, Op, Store, Txn};
 struct Model {
     memory: Store,
     rng: Rng,
+    /// How many commands it has applied. The 60th commits version 2, so that both formats and the conversion occur.
+    commands: usize,
     path: PathBuf,
     _directory: TempDir,
 }
@@ -41,7 +45,7 @@ impl Model {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("store");
         let rng = Rng::from_seed(seed);
-        Self { memory: Store::in_memory(), rng, path, _directory: directory }
+        Self { memory: Store::in_memory(), rng, commands: 0, path, _directory: directory }
     }
 
     fn open(&self) -> Store {
@@ -81,6 +85,10 @@ impl Model {
 
     fn apply(&mut self, store: &mut Store, commands: usize) -> io::Result<()> {
         for _ in 0..commands {
+            self.commands += 1;
+            if self.commands == 60 {
+                self.commit_version_2(store)?;
+            }
             let command = self.command();
             let now = self.memory.machine.state.now + Duration::from_millis(50);
             let context = [ApplyContext::new(1, SystemTime::UNIX_EPOCH, now)];
@@ -88,6 +96,11 @@ impl Model {
             assert_eq!(store.machine.apply(vec![StoreCommand(command)], &context)?[0].0, expected[0].0);
         }
         Ok(())
+    }
+
+    fn commit_version_2(&mut self, store: &mut Store) -> io::Result<()> {
+        self.memory.migrate(1..=2, &ApplyContext::default());
+        store.machine.migrate(1..=2, &ApplyContext::default())
     }
 
     /// Panics at a wrong answer.
@@ -164,6 +177,22 @@ fn raw(path: &Path) -> redb::Database {
 
 fn table(name: &str) -> TableDefinition<'_, &'static [u8], &'static [u8]> {
     TableDefinition::new(name)
+}
+
+/// Each stored row as its table, key and value.
+fn dump(path: &Path) -> Vec<String> {
+    let database = raw(path);
+    let mut rows = Vec::new();
+    let read = database.begin_read().unwrap();
+    for name in read.list_tables().unwrap() {
+        for (key, value) in read.open_table(table(name.name())).unwrap().iter().unwrap().map(Result::unwrap) {
+            let hex = |bytes: &[u8]| String::from_iter(bytes.iter().map(|byte| format!("{byte:02x}")));
+            // Raft's tests freeze the checkpoint, which follows the digest.
+            let value = if key.value().is_empty() { &value.value()[..12] } else { value.value() };
+            rows.push(format!("{} {} {}", name.name(), hex(key.value()), hex(value)));
+        }
+    }
+    rows
 }
 
 #[test]
@@ -273,7 +302,7 @@ fn examine_reads_both_formats_after_a_crash_and_changes_nothing() {
     let crashed = fs::read(&model.path).unwrap();
     drop(store);
     fs::write(&model.path, crashed).unwrap();
-    for (format, digest) in [(2, model.memory.state_digest()), (1, None)] {
+    for (format, digest) in [(3, model.memory.state_digest()), (1, None)] {
         for verify in [false, true] {
             let before = fs::read(&model.path).unwrap();
             let mut read = 0;
@@ -310,19 +339,8 @@ fn the_layout_of_the_file_is_frozen() {
     assert!(blocks[0] == blocks[1] && file[4092..4096] == checksum(&file[..4092], 0));
     assert_eq!(blocks[2][4..8], checksum(blocks[4], 1));
 
-    let database = raw(&model.path);
-    let mut rows = Vec::new();
-    let read = database.begin_read().unwrap();
-    for name in read.list_tables().unwrap() {
-        for (key, value) in read.open_table(table(name.name())).unwrap().iter().unwrap().map(Result::unwrap) {
-            let hex = |bytes: &[u8]| String::from_iter(bytes.iter().map(|byte| format!("{byte:02x}")));
-            // Raft's tests freeze the checkpoint, which follows the digest.
-            let value = if name.name() == "head" { &value.value()[..12] } else { value.value() };
-            rows.push(format!("{} {} {}", name.name(), hex(key.value()), hex(value)));
-        }
-    }
     assert_eq!(
-        rows,
+        dump(&model.path),
         [
             "attached 61000000000000000161 19fb6406",
             "head  01a8e9a3be94fae38e360141",
@@ -340,15 +358,12 @@ fn a_lookup_in_a_block_finds_each_row_without_walking_the_others() {
     let keys = Vec::from_iter((0..100).map(|key| Bytes::from(vec![2 * key])));
     let mut block = Vec::new();
     let rows = Vec::from_iter(keys.iter().map(|key| key[..].into()));
-    history_block::encode(&Vec::from_iter(rows.iter().zip(&keys)), &mut block);
+    row_block::encode(&Vec::from_iter(rows.iter().zip(&keys)), &mut block);
     for key in 0..200 {
-        assert_eq!(history_block::find(&block, &[key]).unwrap(), (key % 2 == 0).then_some(&[key][..]));
+        assert_eq!(row_block::find(&block, &[key]).unwrap(), (key % 2 == 0).then_some(&[key][..]));
     }
     block[2..100].fill(0xff);
-    assert!(
-        history_block::find(&block, &[198]).unwrap().is_some()
-            && history_block::decode(&block.into()).is_err()
-    );
+    assert!(row_block::find(&block, &[198]).unwrap().is_some() && row_block::decode(&block.into()).is_err());
 }
 
 proptest! {
@@ -356,8 +371,8 @@ proptest! {
     fn arbitrary_blocks_and_rows_decode_to_no_more_than_their_size(
         bytes in proptest::collection::vec(prop_oneof![0..3u8, 0..3u8, any::<u8>()], 0..30),
     ) {
-        let _ = history_block::find(&bytes, &[1]);
-        let rows = history_block::decode(&bytes.clone().into()).unwrap_or_default();
+        let _ = row_block::find(&bytes, &[1]);
+        let rows = row_block::decode(&bytes.clone().into()).unwrap_or_default();
         prop_assert!(rows.iter().map(|(key, value)| key.len() + value.len() + 2).sum::<usize>() <= bytes.len());
         let value = Bytes::from([&[1], &bytes[..]].concat());
         let _ = crate::store::history::HistoryRow::decode(&bytes, value.clone());

@@ -113,6 +113,7 @@ impl Schedule<'_> {
         let overdue = due + self.job.timeout.unwrap_or(self.interval);
         let mut last_success = None;
         if has_run {
+            #[expect(clippy::disallowed_methods, reason = "the time is only shown to an operator")]
             let began = SystemTime::now().checked_sub(now.saturating_sub(last.began));
             last_success =
                 Some(Success { number: last.number, began: began.unwrap_or(SystemTime::UNIX_EPOCH) });

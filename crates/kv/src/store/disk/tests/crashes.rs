@@ -75,7 +75,7 @@ fn repeated_power_losses_keep_each_finished_write_and_raise_no_alarm() {
         drop(model.open());
         let mut image = fs::read(&model.path).unwrap();
         let mut digests = vec![0];
-        for _ in 0..12 {
+        for round in 0..12 {
             let damage = Damage::of(&model.path);
             let rng = &mut model.rng;
             let syncs_left = [rng.index(4), rng.index(32)][rng.index(3).min(1)];
@@ -95,9 +95,11 @@ fn repeated_power_losses_keep_each_finished_write_and_raise_no_alarm() {
                     file.verify().and_then(|()| file.blocks.scrub(usize::MAX))?;
                     assert!(!file.blocks.take_bad_page());
                     // The file grows beyond one group of pages, and shrinks.
-                    let longest = [9000, 9000, 1 << 20][rng.index(3)];
+                    let longest = [4000, 9000, 1 << 20][rng.index(3)];
                     let row = |key| (rows::key_row(&[key]), Some(vec![key; rng.index(longest)].into()));
-                    let changes = Buffer::from_iter((1..5).map(row));
+                    // The power also fails while the file takes format 3.
+                    let format_3 = (round >= 2).then(|| (rows::VALUE_LOG.into(), Some(Bytes::new())));
+                    let changes = Buffer::from_iter(format_3.into_iter().chain((1..5).map(row)));
                     let hashes = changes
                         .range(&[], rows::END)
                         .map(|(key, value)| rows::hash(key, value.as_ref().unwrap()));
@@ -171,4 +173,17 @@ fn the_scrub_reads_past_the_cache_of_the_operating_system() {
     let file = Redb::open(device.clone(), 1 << 20, &Damage::of(&model.path)).unwrap();
     device.0.lock().unwrap().survivor[3 * 4096..].fill(0);
     assert!(file.blocks.scrub(usize::MAX).unwrap() && file.blocks.take_bad_page());
+}
+
+#[test]
+fn a_write_that_outgrows_the_cache_writes_each_leaf_once() {
+    let model = Model::new(1);
+    let file =
+        Redb::open(Locked::exclusive(&model.path).unwrap(), 1 << 20, &Damage::of(&model.path)).unwrap();
+    let rows = (0..250_u8).map(|key| (rows::key_row(&[key]), Some(vec![1; 8000].into())));
+    let before = file.blocks.written_bytes();
+    file.write(&Buffer::from_iter(rows), 0, None).unwrap();
+    // Branches change, so those may be written again.
+    let leaves = (file.blocks.written_bytes() - before) / 8192;
+    assert!((250..350).contains(&leaves), "{leaves}");
 }

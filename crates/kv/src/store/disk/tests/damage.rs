@@ -134,7 +134,7 @@ fn a_wrong_path_a_foreign_file_and_a_newer_format_do_not_heal() {
     drop(model.filled());
     assert!(!Store::open(&model.path, 0).unwrap().machine.is_at_known_path());
     let mut newer = fs::read(&model.path).unwrap();
-    newer[15] = 3;
+    newer[15] = 4;
     let checksum = xxhash_rust::xxh3::xxh3_64(&newer[..4092]) as u32;
     newer[4092..4096].copy_from_slice(&checksum.to_le_bytes());
     let other = model.path.with_file_name("other");

@@ -1,4 +1,4 @@
-//! Adjacent rows of the history, stored under the key of the last.
+//! Adjacent rows of the history or the value log, stored under the key of the last.
 //!
 //! A block has the number of its rows, the start of each, and the rows. A row is its key's length, its key and its value.
 
@@ -68,4 +68,4 @@ fn number(block: &[u8], at: usize) -> io::Result<usize> {
 
 /// What a row takes beside its key and value.
 pub(super) const ROW_BYTES: usize = 5;
-const MALFORMED: &str = "a block of the history is malformed";
+const MALFORMED: &str = "a block of rows is malformed";

@@ -1,0 +1,100 @@
+use std::sync::{Arc, Condvar, Mutex};
+
+use redb::StorageBackend;
+
+use super::layout::Redb;
+use super::*;
+use crate::store::disk::blocks::Medium;
+use crate::store::disk::latency::{self, Latency};
+use crate::store::tables::View;
+
+/// Once it is armed, a read of a block of values ends only after a second one has begun.
+#[derive(Debug)]
+struct Rendezvous {
+    file: Locked,
+    /// The reads of blocks since it was armed.
+    reads: Arc<Mutex<Option<usize>>>,
+    changed: Condvar,
+}
+
+impl Medium for Rendezvous {
+    fn evict(&self, _: u64, _: u64) {}
+}
+
+impl StorageBackend for Rendezvous {
+    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        let mut reads = self.reads.lock().unwrap();
+        if let (Some(count), 8192) = (reads.as_mut(), out.len()) {
+            *count += 1;
+            self.changed.notify_all();
+            let (_reads, waited) = self
+                .changed
+                .wait_timeout_while(reads, Duration::from_secs(60), |reads| *reads < Some(2))
+                .unwrap();
+            assert!(!waited.timed_out(), "the reads do not overlap");
+        }
+        self.file.read(offset, out)
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        self.file.len()
+    }
+
+    fn set_len(&self, length: u64) -> io::Result<()> {
+        self.file.set_len(length)
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.file.sync_data()
+    }
+
+    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.file.write(offset, data)
+    }
+}
+
+/// Reports reads that end `ahead` of now, so that the test does not depend on its own speed.
+fn note_reads(latency: &Latency, count: usize, micros: u64, ahead: Duration) {
+    let ended = latency::now() + ahead;
+    for _ in 0..count {
+        latency.note(4096, ended - Duration::from_micros(micros), ended);
+    }
+}
+
+const DAY: Duration = Duration::from_secs(86_400);
+
+#[test]
+fn only_a_run_of_slow_reads_starts_threads() {
+    let latency = Latency::default();
+    for _ in 0..10 {
+        note_reads(&latency, 50, 3, DAY);
+        note_reads(&latency, 1, 5000, DAY);
+    }
+    assert_eq!(latency.read_threads(), 1);
+    note_reads(&latency, 50, 500, DAY);
+    assert!(latency.read_threads() > 1);
+}
+
+#[test]
+fn a_cold_scan_reads_its_values_at_the_same_time() {
+    let mut model = Model::new(1);
+    let mut store = model.open();
+    model.commit_version_2(&mut store).unwrap();
+    let puts = (0..40).fold(Txn::new(), |txn, key| txn.then(Op::put([key], [key; 3000])));
+    store.machine.apply(vec![StoreCommand(Command::Txn(puts))], &[ApplyContext::default()]).unwrap();
+    flush(&mut store).unwrap();
+    drop(store);
+
+    let reads = Arc::new(Mutex::new(None));
+    let file = Locked::exclusive(&model.path).unwrap();
+    let medium = Rendezvous { file, reads: Arc::clone(&reads), changed: Condvar::new() };
+    let file = Redb::open(medium, 0, &Damage::of(&model.path)).unwrap();
+    let view: Arc<dyn View> = file.view().unwrap();
+    note_reads(&file.blocks.latency, 500, 500, DAY);
+    *reads.lock().unwrap() = Some(0);
+    // The first two of these keys are in different blocks.
+    let rows = view.range(b"k\x01", b"l").unwrap().map(Result::unwrap);
+    let last_bytes = Vec::from_iter(rows.map(|(_, value)| *value.last().unwrap()));
+    assert_eq!(last_bytes, Vec::from_iter(1..40));
+    assert!(*reads.lock().unwrap() >= Some(2), "the blocks were read from the file");
+}

@@ -1,0 +1,120 @@
+use redb::ReadableTableMetadata;
+
+use super::*;
+
+/// Applies the operations to both stores, and flushes.
+fn write(model: &mut Model, store: &mut Store, operations: impl Iterator<Item = Op>) {
+    let commands = Vec::from_iter(operations.map(|op| StoreCommand(Command::Txn(Txn::new().then(op)))));
+    let context = vec![ApplyContext::default(); commands.len()];
+    model.memory.apply_with(commands.clone(), &context);
+    store.machine.apply(commands, &context).and_then(|_| flush(store)).unwrap();
+}
+
+/// A copy of the open file is what a crash leaves.
+fn crashed(model: &Model) -> PathBuf {
+    let copy = model.path.with_extension("copy");
+    fs::copy(&model.path, &copy).unwrap();
+    copy
+}
+
+fn stats(path: &Path, name: &str) -> redb::TableStats {
+    raw(path).begin_read().unwrap().open_table(table(name)).unwrap().stats().unwrap()
+}
+
+#[test]
+fn a_file_keeps_format_2_until_version_2_and_then_converts_in_steps_that_survive_a_crash() {
+    let mut model = Model::new(1);
+    let mut store = model.open();
+    let put = |key: u16| Op::put(key.to_be_bytes(), vec![key as u8; 1000]);
+    write(&mut model, &mut store, (0..900).map(put));
+    let before = crashed(&model);
+    assert_eq!(examine(&before, false, &mut drop).unwrap().format, 2);
+    let mut leaves = stats(&before, "keys").leaf_pages();
+
+    model.commit_version_2(&mut store).unwrap();
+    for step in 0..4 {
+        // These keys lie before and after the point that the conversion has reached.
+        write(
+            &mut model,
+            &mut store,
+            [put(step), put(500 + step), Op::delete((880 + step).to_be_bytes())].into_iter(),
+        );
+        let copy = crashed(&model);
+        drop(store);
+        fs::copy(&copy, &model.path).unwrap();
+        let found = examine(&copy, true, &mut drop).unwrap();
+        assert_eq!((found.format, found.digest), (3, model.memory.state_digest()));
+        let fewer = stats(&copy, "keys").leaf_pages();
+        assert!(fewer < leaves && (fewer < 20) == (step == 3), "step {step}: {fewer} of {leaves} leaves");
+        leaves = fewer;
+        store = model.open();
+    }
+    model.compare(&store).unwrap();
+}
+
+#[test]
+fn overwrites_and_deletions_free_the_space_of_dead_values() {
+    for seed in seeds(1) {
+        let mut model = Model::new(seed);
+        let mut store = model.open();
+        model.commit_version_2(&mut store).unwrap();
+        let limits = StoreCommand(Command::SetLimits(Limits::default().with_history_bytes_max(0)));
+        model.memory.apply(vec![limits.clone()]);
+        store.machine.apply(vec![limits], &[ApplyContext::default()]).unwrap();
+        let put = |key: u64, round: u8| Op::put(key.to_be_bytes(), vec![round; 150 + key as usize % 100]);
+        write(&mut model, &mut store, (0..1500).map(|key| put(key, 0)));
+        let live_bytes = stats(&crashed(&model), "values").stored_bytes();
+        let mut rng = model.rng.fork();
+        for round in 1..10 {
+            write(&mut model, &mut store, (0..300).map(|_| put(rng.range(0..1500), round)));
+        }
+        assert!(stats(&crashed(&model), "values").stored_bytes() <= live_bytes * 3 / 2);
+        model.compare(&store).unwrap();
+        write(&mut model, &mut store, (0..1500_u64).map(|key| Op::delete(key.to_be_bytes())));
+        let copy = crashed(&model);
+        assert_eq!(["values", "segments"].map(|name| stats(&copy, name).stored_bytes()), [0, 0]);
+    }
+}
+
+#[test]
+fn a_missing_block_of_values_is_damage() {
+    let mut model = Model::new(1);
+    drop(model.filled());
+    let database = raw(&model.path);
+    let transaction = database.begin_write().unwrap();
+    transaction.open_table(table("values")).unwrap().pop_first().unwrap().unwrap();
+    transaction.commit().unwrap();
+    drop(database);
+    assert!(is_corruption(&scrub(&mut model.open()).unwrap_err()));
+    assert!(is_corruption(&model.compare(&model.open()).unwrap_err()));
+}
+
+#[test]
+fn the_layout_of_format_3_is_frozen() {
+    let mut model = Model::new(1);
+    let mut store = model.open();
+    model.commit_version_2(&mut store).unwrap();
+    write(&mut model, &mut store, ["a", "b", "c", "d"].map(|key| Op::put(key, [0xee; 130])).into_iter());
+    write(&mut model, &mut store, [Op::put("b", "short")].into_iter());
+    drop(store);
+    assert!(fs::read(&model.path).unwrap().starts_with(b"quorate-kv file\x03"));
+    let mut rows = dump(&model.path);
+    rows.retain(|row| !row.starts_with("history") && !row.starts_with("state"));
+    let rows = Vec::from_iter(rows.iter().map(|row| row.replace(&"ee".repeat(130), "V")));
+    assert_eq!(
+        rows,
+        [
+            "attached 66 f6224579",
+            "head  01c88fb1fde4f6f291e50101",
+            "head 76616c756573 01040005ee6826",
+            "keys 6b61 00008901406d676e",
+            "keys 6b62 01060302000573686f7274f89de0df",
+            "keys 6b63 00028901bb2d90fd",
+            "keys 6b64 000389018c76a4a0",
+            "segments 0000000000000000 01a40489010101965b84c1",
+            "values 0000000000000003 04000a009e003201c601080000000000000000000001020201008201V\
+             080000000000000000000101030301008201V080000000000000000000201040401008201V\
+             080000000000000000000301050501008201V3c264722"
+        ]
+    );
+}
