@@ -92,7 +92,10 @@ fn compare(
         || are_ignored(all)
         || !is_equivalent(stored)
     {
-        return all.iter().filter(|it| !it.is_written).for_each(|it| _ = dropped.note_in(it.owner, it.name));
+        for field in all.iter().filter(|field| !field.is_written) {
+            dropped.note_in(field.owner, field.name);
+        }
+        return;
     }
     let mut read = BTreeSet::new();
     let mut ignored = BTreeSet::new();

@@ -46,7 +46,7 @@
 // | The stages are checked and sorted into levels | `plan` |
 // | A state machine decides each step of a call | `flow` |
 // | An async or a blocking driver performs the steps | `call`, `blocking` |
-// | The call passes the admission policies, and later releases them | `passage` |
+// | The call passes the admission policies, and later releases them | `gate_progress` |
 // | The call's one timer | `sleeping` |
 // | Concurrency permits that outlive the call | `kept` |
 
@@ -63,9 +63,9 @@ mod error;
 pub(crate) mod fallback;
 mod flow;
 mod gate;
+mod gate_progress;
 #[cfg(feature = "http")]
 pub(crate) mod kept;
-mod passage;
 mod registry;
 mod sleeping;
 mod stages;

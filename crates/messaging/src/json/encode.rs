@@ -12,7 +12,7 @@ pub fn encode_json<T: Serialize + DeserializeOwned>(value: &T) -> Result<String>
     let json = serde_json::to_string(value)?;
     let decoded: T = serde_json::from_str(&json)
         .map_err(|error| Error::custom(format!("the value does not decode from its own JSON: {error}")))?;
-    if json.contains("null") && Census::of(value)? != Census::of(&decoded)? {
+    if json.contains("null") && NullCounts::of(value)? != NullCounts::of(&decoded)? {
         return Err(Error::custom(
             "JSON has only `null` for NaN, an infinity or `Some` of a null, so the value would change",
         ));
@@ -22,7 +22,7 @@ pub fn encode_json<T: Serialize + DeserializeOwned>(value: &T) -> Result<String>
 
 /// Counts the parts of a value that JSON can confuse with `None`.
 #[derive(PartialEq, Default)]
-struct Census {
+struct NullCounts {
     /// Each `Some` whose content is written as `null`.
     somes: usize,
     nans: usize,
@@ -34,15 +34,15 @@ struct Census {
 
 /// The structs in a value.
 pub(super) fn owners_of(value: &impl Serialize) -> Option<Owners> {
-    let mut census = Census { owners: Some(Owners::default()), ..Census::default() };
-    value.serialize(&mut census).ok()?;
-    census.owners
+    let mut null_counts = NullCounts { owners: Some(Owners::default()), ..NullCounts::default() };
+    value.serialize(&mut null_counts).ok()?;
+    null_counts.owners
 }
 
-impl Census {
+impl NullCounts {
     fn of(value: &impl Serialize) -> Result<Self> {
-        let mut census = Self::default();
-        value.serialize(&mut census).map(|()| census)
+        let mut null_counts = Self::default();
+        value.serialize(&mut null_counts).map(|()| null_counts)
     }
 }
 
@@ -57,7 +57,7 @@ macro_rules! ignore {
     (@Self $this:ident) => { $this };
 }
 
-impl Serializer for &mut Census {
+impl Serializer for &mut NullCounts {
     type Ok = ();
     type Error = Error;
     type SerializeSeq = Self;
@@ -144,7 +144,7 @@ impl Serializer for &mut Census {
 /// Implements the traits for compound values, which visit each part.
 macro_rules! visit {
     ($($compound:ident { $($method:ident),+ })*) => {$(
-        impl ser::$compound for &mut Census {
+        impl ser::$compound for &mut NullCounts {
             type Ok = ();
             type Error = Error;
 
@@ -170,7 +170,7 @@ visit! {
 /// Like `visit`, for the values with named fields.
 macro_rules! visit_named {
     ($($compound:ident)*) => {$(
-        impl ser::$compound for &mut Census {
+        impl ser::$compound for &mut NullCounts {
             type Ok = ();
             type Error = Error;
 

@@ -23,7 +23,7 @@ use arc_swap::Guard;
 use quorate_core::{Outcome, Time};
 
 use super::cause::LastFailure;
-use super::passage::{Passage, Progress};
+use super::gate_progress::{GateProgress, Progress};
 use super::plan::{ATTEMPT, CALL, Plan, REQUEST};
 use super::{CallContext, CallError, CallErrorKind, Ended, Pipeline, Verdict};
 use crate::caller::Caller;
@@ -47,11 +47,11 @@ pub(super) struct Flow<P: Deref<Target = Pipeline<C>>, C: Clock> {
     is_stale: bool,
     /// Whether the operation ran since that reading. A success often needs no new one.
     has_operation_run: bool,
-    call: Passage,
-    attempt: Passage,
+    call: GateProgress,
+    attempt: GateProgress,
     /// The attempt's original request.
-    request: Passage,
-    hedges: Vec<Passage>,
+    request: GateProgress,
+    hedges: Vec<GateProgress>,
     retry: RetryState,
     hedges_made: u32,
     hedge_at: Time,
@@ -135,9 +135,9 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
             now: Time::ZERO,
             is_stale: true,
             has_operation_run: false,
-            call: Passage::none(),
-            attempt: Passage::none(),
-            request: Passage::none(),
+            call: GateProgress::none(),
+            attempt: GateProgress::none(),
+            request: GateProgress::none(),
             hedges: Vec::new(),
             retry: RetryState::new(Time::MAX),
             hedges_made: 0,
@@ -219,7 +219,7 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
 
     /// The next hedge or timeout.
     pub(super) fn wake_at(&self, racing: bool) -> Time {
-        let ends = self.hedges.iter().map(Passage::end).chain(racing.then_some(self.request.end));
+        let ends = self.hedges.iter().map(GateProgress::end).chain(racing.then_some(self.request.end));
         ends.min().unwrap_or(Time::MAX).min(self.hedge_at)
     }
 
@@ -248,17 +248,17 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         self.stop_hedging();
         let now = self.now();
         let Some(policy) = self.plan.hedge.clone() else { return self.hedge_slow_attempt(now, has_capacity) };
-        let mut passage = Passage::of_hedge();
+        let mut gate_progress = GateProgress::of_hedge();
         // Check the gates first, so that a rejected hedge is not charged.
-        let entered = passage.enter(&self.plan.levels[REQUEST], &self.caller, now, self.attempt.end);
-        let is_free = entered == Ok(Progress::Through) && passage.free_at() <= now;
-        if !has_capacity || !is_free || now >= passage.end || !policy.charge(now) {
-            passage.leave(&self.plan.levels[REQUEST], now, Ended::NotStarted);
+        let entered = gate_progress.enter(&self.plan.levels[REQUEST], &self.caller, now, self.attempt.end);
+        let is_free = entered == Ok(Progress::Through) && gate_progress.free_at() <= now;
+        if !has_capacity || !is_free || now >= gate_progress.end || !policy.charge(now) {
+            gate_progress.leave(&self.plan.levels[REQUEST], now, Ended::NotStarted);
             self.emit(EventKind::HedgeRefused);
             return None;
         }
-        let end = passage.end;
-        self.hedges.push(passage);
+        let end = gate_progress.end;
+        self.hedges.push(gate_progress);
         self.hedges_made += 1;
         if self.hedges_made < policy.config().hedges {
             self.hedge_at = now + policy.after(now);
@@ -342,7 +342,7 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         self.failed_attempt(AttemptFailure::TimedOut(waited), Failure::timeout(), endings)
     }
 
-    fn request(&self, hedge: Option<usize>) -> &Passage {
+    fn request(&self, hedge: Option<usize>) -> &GateProgress {
         hedge.map_or(&self.request, |index| &self.hedges[index])
     }
 
@@ -358,8 +358,8 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         let level = &self.plan.levels[REQUEST];
         self.request.leave(level, now, ended);
         if !self.hedges.is_empty() {
-            for mut passage in self.hedges.drain(..) {
-                passage.leave(level, now, ended);
+            for mut gate_progress in self.hedges.drain(..) {
+                gate_progress.leave(level, now, ended);
             }
         }
     }

@@ -14,7 +14,7 @@ use super::boot::{Boot, Tasks};
 use super::links::Links;
 use super::nemesis::Nemesis;
 use super::program::{Plan, Program};
-use super::witness::{Kind, Passage, Seen, Watched, Wires};
+use super::witness::{Kind, Seen, TransportEvent, Watched, Wires};
 use crate::faults::Faults;
 use crate::partition::Partition;
 use crate::scheduler::{LinkFault, Scheduler};
@@ -415,14 +415,14 @@ impl<P: Program> Cluster<P> {
     /// Moves newly observed messages into the trace.
     fn record_traffic(&self) {
         let trace = &self.0.trace;
-        for Seen { at, from, to, hash, passage } in self.0.wires.take() {
-            match passage {
-                Passage::Sent { message } => {
+        for Seen { at, from, to, hash, transport_event } in self.0.wires.take() {
+            match transport_event {
+                TransportEvent::Sent { message } => {
                     trace.mix(hash);
                     trace.advance(at);
                     trace.record(|| What::Sent { message, from, to });
                 }
-                Passage::Arrived { message, sent, kind, content } => {
+                TransportEvent::Arrived { message, sent, kind, content } => {
                     trace.event(at, StepKind::Message { from }.code(), to.get());
                     let Some(content) = content else { continue };
                     trace.record(|| What::Delivered {
@@ -433,7 +433,7 @@ impl<P: Program> Cluster<P> {
                         label: self.label(kind, &content),
                     });
                 }
-                Passage::Lost { message, sent, kind, content, how } => {
+                TransportEvent::Lost { message, sent, kind, content, how } => {
                     trace.advance(at);
                     trace.record(|| What::Lost {
                         message,

@@ -24,7 +24,7 @@ struct Inner {
     messages: u64,
     log: Vec<Seen>,
     /// The messages in flight, by ID. Kept only while the trace is recording.
-    in_flight: Option<BTreeMap<u64, Flight>>,
+    in_flight: Option<BTreeMap<u64, InFlight>>,
     /// The ID and send time of the last arrival with each key, for its duplicates.
     arrivals: BTreeMap<Key, (u64, Time)>,
     /// The incarnation of each node that is on the network.
@@ -34,7 +34,7 @@ struct Inner {
 /// Sender, receiver and content hash. Messages are never corrupted here, so this identifies one.
 type Key = (NodeId, NodeId, u64);
 
-struct Flight {
+struct InFlight {
     key: Key,
     sent: Time,
     kind: Kind,
@@ -49,10 +49,10 @@ pub(super) struct Seen {
     pub(super) from: NodeId,
     pub(super) to: NodeId,
     pub(super) hash: u64,
-    pub(super) passage: Passage,
+    pub(super) transport_event: TransportEvent,
 }
 
-pub(super) enum Passage {
+pub(super) enum TransportEvent {
     Sent {
         message: u64,
     },
@@ -100,7 +100,7 @@ impl Wires {
     /// A crash loses the messages to and from the node.
     pub(super) fn disconnected(&self, node: NodeId) {
         self.lock().running.remove(&node);
-        self.lose(Loss::Down, |_, Flight { key: (from, to, _), .. }| *from == node || *to == node);
+        self.lose(Loss::Down, |_, InFlight { key: (from, to, _), .. }| *from == node || *to == node);
     }
 
     fn sent(&self, from: NodeId, to: NodeId, kind: Kind, message: &Message, answers: Option<u64>) -> u64 {
@@ -110,13 +110,19 @@ impl Wires {
         let at = inner.now();
         let number = inner.messages;
         inner.messages += 1;
-        inner.log.push(Seen { at, from, to, hash, passage: Passage::Sent { message: number } });
+        inner.log.push(Seen {
+            at,
+            from,
+            to,
+            hash,
+            transport_event: TransportEvent::Sent { message: number },
+        });
         if let Some(in_flight) = &mut inner.in_flight {
             if in_flight.len() == TRACKED_MAX {
                 in_flight.pop_first();
             }
             let content = incoming(*protocol, *channel, body.to_bytes());
-            in_flight.insert(number, Flight { key: (from, to, hash), sent: at, kind, content, answers });
+            in_flight.insert(number, InFlight { key: (from, to, hash), sent: at, kind, content, answers });
         }
         number
     }
@@ -124,14 +130,14 @@ impl Wires {
     /// Forgets a message that the transport refused to send.
     fn refused(&self, refused: u64) {
         let mut inner = self.lock();
-        let is_it = |seen: &Seen| matches!(seen.passage, Passage::Sent { message } if message == refused);
+        let is_it = |seen: &Seen| matches!(seen.transport_event, TransportEvent::Sent { message } if message == refused);
         if inner.log.last().is_some_and(is_it) {
             inner.log.pop();
         }
         inner.in_flight.as_mut().map(|in_flight| in_flight.remove(&refused));
     }
 
-    fn lose(&self, how: Loss, is_lost: impl Fn(u64, &Flight) -> bool) {
+    fn lose(&self, how: Loss, is_lost: impl Fn(u64, &InFlight) -> bool) {
         let mut inner = self.lock();
         let at = inner.now();
         let Inner { in_flight: Some(in_flight), log, .. } = &mut *inner else { return };
@@ -139,9 +145,10 @@ impl Wires {
             if !is_lost(message, flight) {
                 return true;
             }
-            let Flight { key: (from, to, hash), sent, kind, .. } = *flight;
-            let passage = Passage::Lost { message, sent, kind, content: flight.content.clone(), how };
-            log.push(Seen { at, from, to, hash, passage });
+            let InFlight { key: (from, to, hash), sent, kind, .. } = *flight;
+            let transport_event =
+                TransportEvent::Lost { message, sent, kind, content: flight.content.clone(), how };
+            log.push(Seen { at, from, to, hash, transport_event });
             false
         });
     }
@@ -165,7 +172,13 @@ impl Wires {
         }
         let (message, sent) = arrivals.get(&key).copied().unwrap_or((u64::MAX, at));
         let content = in_flight.is_some().then(|| content.clone());
-        log.push(Seen { at, from, to, hash, passage: Passage::Arrived { message, sent, kind, content } });
+        log.push(Seen {
+            at,
+            from,
+            to,
+            hash,
+            transport_event: TransportEvent::Arrived { message, sent, kind, content },
+        });
         message
     }
 

@@ -2,12 +2,12 @@
 
 mod absences;
 mod carry;
-mod census;
 mod decoder;
 mod differences;
 mod digest;
 mod encoder;
 mod error;
+mod field_counts;
 mod filler;
 mod layout;
 mod losses;
@@ -28,9 +28,9 @@ use quorate_core::schema::{Author, Dropped, Misfit, Shape, is_permutation};
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
-use self::census::{Census, Emptiness};
 use self::decoder::Decoded;
 use self::encoder::Noted;
+use self::field_counts::{Emptiness, FieldCounts};
 use self::notes::Notes;
 use self::tree::Node;
 use super::{Bincode, Codec, CodecError};
@@ -379,8 +379,8 @@ fn is_only_reordered(stored: &[u8], kept: &[u8], dropped: &Dropped) -> error::Re
         return Ok(true);
     }
     // The bytes are also the same if a field has moved from one variant to another.
-    let before = Census::of(stored, &BTreeSet::new(), Emptiness::IsData)?;
-    let after = Census::of(kept, &BTreeSet::new(), Emptiness::IsData)?;
+    let before = FieldCounts::of(stored, &BTreeSet::new(), Emptiness::IsData)?;
+    let after = FieldCounts::of(kept, &BTreeSet::new(), Emptiness::IsData)?;
     Ok(before.has_tagged_shapes_of(&after))
 }
 

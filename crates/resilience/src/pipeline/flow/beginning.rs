@@ -5,7 +5,7 @@ use std::task::Context;
 
 use quorate_core::Time;
 
-use super::super::passage::{Progress, Refusal};
+use super::super::gate_progress::{Progress, Refusal};
 use super::super::plan::{ATTEMPT, CALL, REQUEST};
 use super::super::{CallContext, Ended, Pipeline};
 use super::{AttemptFailure, Flow, Next, State};

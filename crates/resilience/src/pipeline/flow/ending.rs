@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_core::Time;
 
 #[cfg(feature = "http")]
-use super::super::passage::ending_of_answer;
+use super::super::gate_progress::ending_of_answer;
 use super::super::plan::{ATTEMPT, CALL, REQUEST};
 use super::super::{CallError, CallErrorKind, Ended, Pipeline, Verdict};
 use super::{AttemptFailure, Endings, Flow, Next, State};
@@ -124,8 +124,15 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
     fn keep_passes(&mut self, hedge: Option<usize>, now: Time, ended: Ended) {
         let Some(kept) = &mut self.kept else { return };
         let request = hedge.map_or(&mut self.request, |index| &mut self.hedges[index]);
-        for (level, passage) in [(REQUEST, request), (ATTEMPT, &mut self.attempt), (CALL, &mut self.call)] {
-            passage.leave_keeping(&self.plan.levels[level], now, |gate| ending_of_answer(gate, ended), kept);
+        for (level, gate_progress) in
+            [(REQUEST, request), (ATTEMPT, &mut self.attempt), (CALL, &mut self.call)]
+        {
+            gate_progress.leave_keeping(
+                &self.plan.levels[level],
+                now,
+                |gate| ending_of_answer(gate, ended),
+                kept,
+            );
         }
     }
 

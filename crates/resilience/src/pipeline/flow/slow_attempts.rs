@@ -5,7 +5,7 @@ use std::task::Context;
 
 use quorate_core::{Outcome, Time};
 
-use super::super::passage::{Passage, Progress};
+use super::super::gate_progress::{GateProgress, Progress};
 use super::super::plan::REQUEST;
 use super::super::{CallContext, Ended, Pipeline, Verdict};
 use super::Flow;
@@ -45,11 +45,11 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         }
         route.begin_hedge();
         self.hedge_at = now + delay;
-        let mut passage = Passage::of_hedge();
-        let entered = passage.enter(&self.plan.levels[REQUEST], &self.caller, now, self.attempt.end);
+        let mut gate_progress = GateProgress::of_hedge();
+        let entered = gate_progress.enter(&self.plan.levels[REQUEST], &self.caller, now, self.attempt.end);
         debug_assert!(entered == Ok(Progress::Through), "the layer's default stages have no gates");
-        let end = passage.end;
-        self.hedges.push(passage);
+        let end = gate_progress.end;
+        self.hedges.push(gate_progress);
         Some(self.context(0, end))
     }
 

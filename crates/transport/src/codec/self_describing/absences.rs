@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::schema::Dropped;
 
-use super::census::{Census, Emptiness};
 use super::encoder::Skipped;
 use super::error::Result;
+use super::field_counts::{Emptiness, FieldCounts};
 
 /// `kept` is a new encoding of what was decoded from `stored`. `skipped` has the fields that `skip_serializing_if` has left out of it.
 #[cold]
 pub(super) fn find(stored: &[u8], kept: &[u8], skipped: &Skipped, dropped: &mut Dropped) -> Result<()> {
-    let before = Census::of(stored, &BTreeSet::new(), Emptiness::IsData)?;
-    let after = Census::of(kept, &BTreeSet::new(), Emptiness::IsData)?;
+    let before = FieldCounts::of(stored, &BTreeSet::new(), Emptiness::IsData)?;
+    let after = FieldCounts::of(kept, &BTreeSet::new(), Emptiness::IsData)?;
 
     // A field occurs in a value whether it is written or skipped. The author's type has it wherever this type does if it occurs as often.
     let author_skipped = dropped.author.as_ref().map(|author| author.skipped.clone());

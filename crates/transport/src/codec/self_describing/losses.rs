@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 use quorate_core::schema::Dropped;
 
 use super::PREFIX;
-use super::census::{Census, Emptiness, Sample, Site, Tally, shape_of};
 use super::encoder::Skipped;
 use super::error::Result;
+use super::field_counts::{Emptiness, FieldCounts, Sample, Site, Tally, shape_of};
 use super::token::{END, MAP, SEQUENCE, TRUE, UNIT, Writer};
 
 /// What the user's type makes of an edited copy of the stored value.
@@ -33,8 +33,8 @@ pub(super) fn find(
     let mut unread = BTreeSet::new();
     let mut read = BTreeSet::new();
     let emptiness = Emptiness::under(dropped.schema);
-    let before = Census::of(stored, &unread, emptiness)?;
-    let after = Census::of(kept, &unread, emptiness)?;
+    let before = FieldCounts::of(stored, &unread, emptiness)?;
+    let after = FieldCounts::of(kept, &unread, emptiness)?;
     let ignored = std::mem::take(&mut dropped.fields);
     let mut comparison = Comparison {
         stored,
@@ -52,7 +52,7 @@ pub(super) fn find(
         } else {
             // The fields inside it need no report of their own.
             unread.insert(site);
-            comparison.before = Census::of(stored, &unread, emptiness)?;
+            comparison.before = FieldCounts::of(stored, &unread, emptiness)?;
         }
     }
     Ok(())
@@ -60,8 +60,8 @@ pub(super) fn find(
 
 struct Comparison<'a> {
     stored: &'a [u8],
-    before: Census<'a>,
-    after: Census<'a>,
+    before: FieldCounts<'a>,
+    after: FieldCounts<'a>,
     /// The names that the decoder has seen ignored.
     ignored: BTreeSet<String>,
     skipped: &'a Skipped,
@@ -73,7 +73,7 @@ impl<'a> Comparison<'a> {
     fn next_suspect(&self, read: &BTreeSet<Site<'a>>) -> Option<Site<'a>> {
         let Self { before, after, ignored, .. } = self;
         // An empty field matters if it may have become one whose default is not empty.
-        let lacking = |one: &Census<'a>, other: &Census<'a>, path| {
+        let lacking = |one: &FieldCounts<'a>, other: &FieldCounts<'a>, path| {
             one.at(path)
                 .filter(|(site, tally)| tally.with_data > 0 && !other.sites.contains_key(site))
                 .count()
@@ -198,8 +198,8 @@ impl<'a> Comparison<'a> {
     /// An untagged enum or a flattened option also accepts an invalid field, but by falling back to a value with other fields.
     fn has_no_effect(&self, sample: &Sample) -> bool {
         let Some(kept) = (self.user_type.keeps)(&self.with_invalid_value(sample)) else { return false };
-        let census = Census::of(&kept, &BTreeSet::new(), Emptiness::IsData);
-        census.is_ok_and(|census| census.has_shapes_of(&self.after))
+        let field_counts = FieldCounts::of(&kept, &BTreeSet::new(), Emptiness::IsData);
+        field_counts.is_ok_and(|field_counts| field_counts.has_shapes_of(&self.after))
     }
 
     /// Whether `name` and the sample's name are aliases. Serde refuses a struct that has one field twice.

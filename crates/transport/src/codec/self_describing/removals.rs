@@ -1,6 +1,6 @@
 //! Applies the removals that name their struct, such as `User.note`.
 //!
-//! A [census](super::census) knows no names of structs. So the declared fields are taken out of the encodings that it counts.
+//! The [field counts](super::field_counts) know no names of structs. So the declared fields are taken out of the encodings before the count.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +29,7 @@ pub(super) fn take_out(stored: &[u8], kept: &Noted, dropped: &mut Dropped) -> Re
     let mut removed = BTreeSet::new();
     let mut defaults = BTreeSet::new();
     for (difference, offsets) in differences::find(&before, &after) {
-        // The census applies the names that stand for each struct.
+        // The count applies the names that stand for each struct.
         if !difference.is_declared(dropped.schema) || dropped.is_declared(difference.field) {
             continue;
         }

@@ -11,7 +11,7 @@ use crate::caller::Caller;
 use crate::error::{Rejected, RejectedBy};
 
 /// Progress through one level's gates. It is kept small because futures are moved before polling.
-pub(super) struct Passage {
+pub(super) struct GateProgress {
     /// Tickets of the gates passed, and of the one being waited on.
     tickets: [u64; GATES_MAX],
     /// When the delays imposed by gates end.
@@ -42,13 +42,13 @@ pub(super) struct Refusal {
 /// How far a call is in its level.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Progress {
-    /// It has passed all gates, and goes on when the last of them [lets it](Passage::free_at).
+    /// It has passed all gates, and goes on when the last of them [lets it](GateProgress::free_at).
     Through,
     /// Queued; poll again by this time.
     Queued(Time),
 }
 
-impl Passage {
+impl GateProgress {
     pub(super) fn none() -> Self {
         Self {
             tickets: [0; GATES_MAX],

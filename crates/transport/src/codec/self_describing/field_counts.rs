@@ -1,7 +1,7 @@
 //! Counts the fields at each place in an encoded value, whatever the order of its maps and sets.
 //!
 //! The codec uses it to notice that a type no longer fits its stored data. It decodes a value, encodes the result again, and
-//! compares the censuses of the two encodings. [`losses`](super::losses) looks for fields that have become rarer, and
+//! compares the counts of the two encodings. [`losses`](super::losses) looks for fields that have become rarer, and
 //! [`absences`](super::absences) for fields that have become more frequent. The bytes themselves cannot be compared, because
 //! a hash map's order changes.
 //!
@@ -30,7 +30,7 @@ pub(super) type Site<'a> = (u64, &'a str);
 
 /// The counts for one encoded value.
 #[derive(Default)]
-pub(super) struct Census<'a> {
+pub(super) struct FieldCounts<'a> {
     pub(super) sites: BTreeMap<Site<'a>, Tally>,
     /// How often each name has data, wherever it is.
     pub(super) names: BTreeMap<&'a str, u64>,
@@ -90,14 +90,20 @@ pub(super) fn shape_of(name: &str) -> u64 {
     xxh3_64(name.as_bytes())
 }
 
-impl<'a> Census<'a> {
+impl<'a> FieldCounts<'a> {
     /// The value must be well-formed, which also bounds its depth. The sites in `left_out` count only for shapes.
     pub(super) fn of(bytes: &'a [u8], left_out: &BTreeSet<Site<'a>>, emptiness: Emptiness) -> Result<Self> {
         let reader = Reader::new(&bytes[PREFIX.len()..]);
-        let mut counter =
-            Counter { reader, len: bytes.len(), depth: 0, left_out, emptiness, census: Self::default() };
+        let mut counter = Counter {
+            reader,
+            len: bytes.len(),
+            depth: 0,
+            left_out,
+            emptiness,
+            field_counts: Self::default(),
+        };
         counter.value(Some(0))?;
-        Ok(counter.census)
+        Ok(counter.field_counts)
     }
 
     /// The sites of one path.
@@ -126,12 +132,12 @@ impl<'a> Census<'a> {
     }
 
     /// Whether both values have as many structs of each shape at each path.
-    pub(super) fn has_shapes_of(&self, other: &Census<'_>) -> bool {
+    pub(super) fn has_shapes_of(&self, other: &FieldCounts<'_>) -> bool {
         self.shapes == other.shapes
     }
 
     /// Like [`has_shapes_of`](Self::has_shapes_of), for each variant of a tagged enum.
-    pub(super) fn has_tagged_shapes_of(&self, other: &Census<'_>) -> bool {
+    pub(super) fn has_tagged_shapes_of(&self, other: &FieldCounts<'_>) -> bool {
         self.tagged_shapes == other.tagged_shapes
     }
 
@@ -181,7 +187,7 @@ impl<'a> Census<'a> {
     }
 }
 
-/// Walks through an encoding, and takes its census.
+/// Walks through an encoding, and counts its fields.
 struct Counter<'a, 'b> {
     reader: Reader<'a>,
     /// The length of the whole encoding.
@@ -189,7 +195,7 @@ struct Counter<'a, 'b> {
     depth: usize,
     left_out: &'b BTreeSet<Site<'a>>,
     emptiness: Emptiness,
-    census: Census<'a>,
+    field_counts: FieldCounts<'a>,
 }
 
 impl<'a> Counter<'a, '_> {
@@ -241,16 +247,16 @@ impl<'a> Counter<'a, '_> {
         if let Some(path) = path {
             let shape = fields.iter().map(|(name, _)| shape_of(name)).fold(0, u64::wrapping_add);
             let tag = fields.first().map_or(0, |(_, first)| first.tag);
-            *self.census.shapes.entry((path, shape)).or_default() += 1;
+            *self.field_counts.shapes.entry((path, shape)).or_default() += 1;
             if self.emptiness == Emptiness::IsData {
-                *self.census.tagged_shapes.entry((path, shape, tag)).or_default() += 1;
-                let order = self.census.orders.entry(path).or_default();
+                *self.field_counts.tagged_shapes.entry((path, shape, tag)).or_default() += 1;
+                let order = self.field_counts.orders.entry(path).or_default();
                 *order = xxh3_64_with_seed(&shape.to_le_bytes(), *order);
             }
             for (name, sample) in
                 fields.into_iter().filter(|(name, _)| !self.left_out.contains(&(path, name)))
             {
-                self.census.add((path, name), self.depth, Sample { shape, tag, ..sample });
+                self.field_counts.add((path, name), self.depth, Sample { shape, tag, ..sample });
             }
         }
         Ok(has_data)
